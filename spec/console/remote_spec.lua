@@ -6,8 +6,10 @@ local closed_port = require "spec.support.closed_port"
 local console_node = require "kvserver.tools.console.node"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
+local server = require "kvserver.server"
 
 -- Runs a statement in a console process. Returns the result of the process.
 local function console(url, code, options)
@@ -58,6 +60,25 @@ describe("the console with a URL", function()
     c:crash(others[1])
     assert.equal(leader, node:call("status").id)
     assert.is_true(node:http():put("k", "v").ok)
+  end)
+
+  it("with a list repeats a write whose response is lost, and applies it once #long", function()
+    local node <close> = http.node()
+    local proxy <close> = kvctl.proxy(tonumber(node:url():match "%d+$"), '"value":"1"')
+    assert.equal("1", evaluate(proxy.address .. "," .. node:url(), "kv.add 'n' return kv.get 'n'", {}))
+    assert.is_true(proxy.has_lost)
+  end)
+
+  it("with a list has a client_id for each concurrent task, and none for each statement #long", function()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local address <const> = "127.0.0.1:" .. node:port()
+    local code <const> = "do local all = {} for i = 1, 3 do all[i] = require('kvserver.task').spawn(function() "
+      .. "for _ = 1, 5 do kv.add 'n' end end) end for i = 1, 3 do all[i]:join() end end\n"
+    local result <const> = child.run({ "--console", address .. "," .. address, "--rw" },
+      (code .. "kv.put('k', 'v')\n"):rep(4) .. "collectgarbage()\n" .. code)
+    assert.equal(0, result.code, result.stderr)
+    assert.equal("75", evaluate(address, "kv.get 'n'", {}))
+    assert.equal(3, #node:clients("", 100))
   end)
 
   it("names each endpoint of a list if none responds, and refuses a wrong one", function()

@@ -21,6 +21,7 @@ local sessions = require "kvserver.tools.console.session"
 local signature = require "kvserver.base.signature"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
+local task_clients = require "kvserver.tools.console.task_clients"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
@@ -297,19 +298,6 @@ local function give_way()
   if file then file:write "1000" end
 end
 
--- Gives each task a client with a client_id of its own, so that commands are retried safely during an election.
-local function use_retrying_clients()
-  local clients <const> = setmetatable({}, { __mode = "k" })
-  local options <const> = {}
-  for name, value in pairs(node.access) do options[name] = value end
-  options.client_id, options.retry_ms = true, RETRY_MS
-  function node.http()
-    local caller <const> = coroutine.running()
-    clients[caller] = clients[caller] or client.connect(node.about.address, options)
-    return clients[caller]
-  end
-end
-
 --- Runs the hooks. Never returns.
 -- @tparam string path the file of the hooks
 -- @tparam string lua_bytes the memory limit for Lua values
@@ -323,7 +311,8 @@ function M.run(path, lua_bytes, data)
   local why
   node, why = console_node.attach(ADMIN)
   if not node then give_up("process", why) end
-  use_retrying_clients()
+  local clients <const> = task_clients.new(node.about.address, node.access, RETRY_MS)
+  function node.http() return clients:own() end
   local file <const> = data and data .. "/" .. positions.FILE_NAME
   kept = positions.new(positions.file(POSITIONS_FD), file and positions.file(file), function(problem)
     send_error("process", ("%s: %s"):format(file, problem))

@@ -8,6 +8,7 @@ local admin_commands = require "kvserver.admin.commands"
 local client = require "kvserver.client"
 local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
+local task_clients = require "kvserver.tools.console.task_clients"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -27,6 +28,7 @@ function Remote:call(name, ...)
 end
 
 function Remote:http()
+  if self.clients then return self.clients:own() end
   self.http_client = self.http_client or client.connect(self.path, self.access)
   return self.http_client
 end
@@ -70,6 +72,7 @@ function Remote:refresh()
 end
 
 function Remote:close()
+  if self.clients then self.clients:close() end
   if self.http_client then self.http_client:close() end
   self.http_client = nil
 end
@@ -105,8 +108,8 @@ function M.attach(url, timeout_ms, ca, insecure)
   if not self then return nil, problem end
   local http <const> = self:http()
   if #http.targets > 1 then -- a request has the time to try each endpoint, and to wait for an election
-    http.retry_ms = #http.targets * http.timeout_ms
-    self.access.retry_ms = http.retry_ms
+    self.access.retry_ms = #http.targets * http.timeout_ms
+    self.clients = task_clients.new(url, self.access, self.access.retry_ms)
   end
   local ok <const>, why = self:connect()
   if ok then return self end
