@@ -1,5 +1,7 @@
 -- Tests locks and watches of the Lua client on a cluster of three nodes, including node failures.
+local connect = require("kvserver.client").connect
 local nodes = require "spec.support.nodes"
+local server = require "kvserver.server"
 local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
@@ -129,5 +131,42 @@ describe("a watch of the Lua client", function()
     local again <close> = assert(client:watch { key = "a", after = page.index })
     client:put("a", "2")
     assert.equal("2", again:next().changes[1].value)
+  end)
+end)
+
+describe("the release of a lock whose lease has another's key", function()
+  -- Calls `meanwhile` with an admin's client and the lock. Returns the results of the release, and the remaining value.
+  local function release(meanwhile)
+    local node <close> = assert(server.start { listen = "127.0.0.1:0", tokens = true })
+    local at <const> = "127.0.0.1:" .. node:port()
+    local admin <close> = connect(at, { token = node:console_secret(), timeout_ms = SOON_MS, retry_ms = SOON_MS })
+    local secret <const> = admin:create_token({ id = "app", grants = { ["locks/"] = "rw" } }).secret
+    local holder <close> = connect(at, { token = secret })
+    local lock <const> = assert(holder:lock("locks/a", { ttl = "1h" }))
+    assert.is_true(admin:put("other", "1", { lease = lock.lease }).ok)
+    lock.keeper:cancel() -- the release must be the first to notice a change
+    meanwhile(admin, lock)
+    local loss <const>, refusal <const> = lock:release()
+    assert.equal("1", admin:get("other").value)
+    return { loss = loss, refusal = refusal, value = admin:get("locks/a").value }
+  end
+
+  it("deletes a key that was rewritten with the same lease", function()
+    assert.same({}, release(function(admin, lock) admin:put("locks/a", "host", { lease = lock.lease }) end))
+  end)
+
+  it("leaves a key that is replaced between its read and its move to a new lease", function()
+    assert.same({ loss = "overwritten", value = "new" }, release(function(admin, lock)
+      local put <const> = lock.client.put
+      function lock.client.put(...)
+        admin:put("locks/a", "new", { ttl = "1h" })
+        return put(...)
+      end
+    end))
+  end)
+
+  it("leaves a key that has another lease", function()
+    assert.same({ loss = "overwritten", value = "new" },
+      release(function(admin) admin:put("locks/a", "new", { ttl = "1h" }) end))
   end)
 end)
