@@ -16,15 +16,22 @@ local function secret_of(reply, kind, text)
   return { id = reply.id, secret = reply.secret }
 end
 
--- A rotation does not extend the life of a token, so the new secret can even be invalid from the start.
-local function check_kept_expiry(expires_at_ms)
-  local seconds <const> = expires_at_ms // 1000
-  local option <const> = arguments.program == "kvctl" and "--expires-in-ms" or "expires_in_ms"
-  local has_expired <const> = seconds <= os.time()
-  local text <const> = ("the new secret keeps the token's expiry, and %s on %s; a rotation with %s changes the expiry")
-    :format(has_expired and "has already expired" or "expires", os.date("!%Y-%m-%d %H:%M UTC", seconds), option)
-  if has_expired then error(text, 0) end
-  arguments.warn(text)
+-- A rotation does not extend the life of a token unless it is told to. Only the node's clock shows whether it is over.
+local function rotate(node, id, what)
+  if what and what.expires_in_ms then return secret_of(node:http():rotate_token(id, what)) end
+  local advice <const> = ("a rotation with %s changes the expiry")
+    :format(arguments.program == "kvctl" and "--expires-in-ms" or "expires_in_ms")
+  for _, token in ipairs(expect(node:http():tokens()).tokens) do
+    if token.id == id and token.expires_in_ms == 0 then
+      error("the token has already expired, so it was not rotated; " .. advice, 0)
+    end
+  end
+  local reply <const> = expect(node:http():rotate_token(id, what))
+  if reply.expires_at_ms then
+    arguments.warn(("the new secret keeps the token's expiry, and expires on %s; %s")
+      :format(os.date("!%Y-%m-%d %H:%M UTC", reply.expires_at_ms // 1000), advice))
+  end
+  return secret_of(reply)
 end
 
 local function parse_grant(text)
@@ -86,11 +93,7 @@ return {
     returns = "a record with the id and the new secret",
     example = "token.rotate('app')",
     columns = { "id", "secret" },
-    in_console = function(node, id, what)
-      local reply <const> = expect(node:http():rotate_token(id, what))
-      if reply.expires_at_ms and not (what or {}).expires_in_ms then check_kept_expiry(reply.expires_at_ms) end
-      return secret_of(reply)
-    end,
+    in_console = rotate,
     kvctl = { brief = "secret", prints_secret = true, options = { expires_in_ms = EXPIRES_FLAG } },
   },
   {
