@@ -46,7 +46,7 @@ describe("each verb of kvctl", function()
   local WORDS <const> = { duration = "1m", count = "1", index = "1", integer = "1" }
   -- These verbs show or change the state of one node, so they can do without a leader.
   local NEED_NO_LEADER <const> = {
-    status = 0, ping = 0, ["member ls"] = 0, ["raft peers"] = 0, ["raft snapshot"] = 0, ["ops get"] = 1,
+    status = 0, ping = 0, ["raft peers"] = 0, ["raft snapshot"] = 0, ["ops get"] = 1,
     clients = 0,
   }
   local dir

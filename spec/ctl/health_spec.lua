@@ -48,6 +48,8 @@ describe("kvctl health", function()
       { health { endpoints = c.addresses.n3 .. "," .. c.addresses.n1 } })
     assert.equal(("kvctl: health: not ready: n3 (no_response); n2 is ready; to ask only this node, use --node %s\n")
       :format(c.addresses.n2), select(2, health { endpoints = c.addresses.n2 }))
+    local url <const> = "http://" .. c.addresses.n2
+    assert.matches("use --node " .. url .. "\n", select(2, health { endpoints = url }), 1, true)
     assert.same({ 0, "n2 ready" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n2)))
     assert.same({ 3, "? no_response" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n3)))
 
@@ -67,6 +69,8 @@ describe("kvctl health", function()
     assert.same({ { 0, "n1 ready" }, ("kvctl: health: n1 (%s) runs, but is not a member of this cluster; for the "
       .. "reason, run kvctl health --node %s\n"):format(stranger.address, stranger.address) },
       { health { endpoints = endpoints .. "," .. stranger.address } })
+    local url <const> = "http://" .. stranger.address
+    assert.matches("--node " .. url .. "\n", select(2, health { endpoints = endpoints .. "," .. url }), 1, true)
   end)
 
   it("names a removed node that still runs, also if it is the only endpoint #long", function()

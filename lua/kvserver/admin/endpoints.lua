@@ -110,13 +110,14 @@ end
 
 local function with_warning(old)
   arguments.warn(OLD_LIST)
-  return old
+  return old, true
 end
 
 --- Returns the members as GET /cluster lists them. Asks the other endpoints if the node has no leader, and warns if
 -- none has one. Raises an error if the node does not answer, or has been removed.
 -- @param node the connection of a console
 -- @treturn {table,...}
+-- @treturn ?boolean true if the list can be old
 function M.members(node)
   local members <const> = common.expect(node:http():cluster()).members
   local current <const> = is_from_leader(members) and members or find_current(node)

@@ -121,19 +121,28 @@ local function ask_member(access, given, member, cluster, timeout_ms)
   return best
 end
 
+-- Returns the value of --node for a target. It keeps the http:// of its endpoint, without which no token is sent.
+local function node_option(endpoints, target)
+  local ip <const> = target.ip
+  local address <const> = ip and (ip:find ":" and "[%s]:%d" or "%s:%d"):format(ip, target.port) or target.address
+  for _, one in ipairs(endpoints) do
+    if one.scheme == "http" and one.address == target.address then return "http://" .. address end
+  end
+  return address
+end
+
 -- Warns of each endpoint at which a node runs that is not a member, such as one that waits for a cluster that another
 -- node has already bootstrapped alone. An endpoint can be another name of a member, so the ids are compared.
-local function warn_of_strangers(endpoints, nodes, found)
+local function warn_of_strangers(endpoints, given, nodes, found)
   local addresses <const> = {}
   for _, member in ipairs(found.members) do addresses[member.id] = member.address end
-  if #endpoints == 1 then nodes = { { id = found.endpoint_id, cluster = found.cluster } } end
-  for i, one in ipairs(endpoints) do
+  if #given == 1 then nodes = { { id = found.endpoint_id, cluster = found.cluster } } end
+  for i, one in ipairs(given) do
     local node <const> = nodes[i]
     local address <const> = node and addresses[node.id]
     if node and not (address == one.address or address and node.cluster == found.cluster) then
-      local own <const> = one.ip and (one.ip:find ":" and "[%s]:%d" or "%s:%d"):format(one.ip, one.port)
       arguments.warn(texts.terminal(("health: %s (%s) runs, but is not a member of this cluster; for the reason, run "
-        .. "kvctl health --node %s"):format(node.id, one.address, own or one.address)))
+        .. "kvctl health --node %s"):format(node.id, one.address, node_option(endpoints, one))))
     end
   end
 end
@@ -164,7 +173,8 @@ local function run(shell, call)
     rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
     if not row.ready then problems[#problems + 1] = ("%s (%s)"):format(row.id or row.address, row.reason) end
     if #endpoints == 1 and row.ready and row.id == found.endpoint_id then
-      hint = ("; %s is ready; to ask only this node, use --node %s"):format(row.id, endpoints[1].address)
+      hint = ("; %s is ready; to ask only this node, use --node %s")
+        :format(row.id, node_option(endpoints, endpoints[1]))
     end
   end
   shell:show(rows)
@@ -172,7 +182,7 @@ local function run(shell, call)
   if skew then arguments.warn(texts.terminal("health: " .. skew)) end
   local mixed, majority, nodes
   if comparing then mixed, majority, nodes = comparing:join() end
-  if found.members then warn_of_strangers(given, nodes, found) end
+  if found.members then warn_of_strangers(endpoints, given, nodes, found) end
   if nodes and next(nodes, (next(nodes))) then hint = "" end -- the endpoint stands for several nodes
   if mixed and not (majority and majority.is_unanimous) then error(mixed, 0) end
   if mixed then arguments.warn("health: " .. mixed) end
@@ -212,7 +222,8 @@ return {
       summary = "Shows whether all members are ready to serve", connects_itself = true, run = run,
       help = "The command asks all members at the same time, and ends within --timeout. The exit code is 0 if all are "
         .. "ready, 3 if none of them responds or has a leader, and otherwise 1, as for endpoints of different "
-        .. "clusters.",
+        .. "clusters. If the cluster needs a token and there is none, the command asks only the endpoints: 0 then "
+        .. "means that these are ready, although other members can be down.",
       more_flags = { {
         flag = "--node", argument = "HOST:PORT", help = "Ask only this node instead of the members; needs no token",
         parse = function(text) return endpoint.parse(text) and text, "HOST:PORT or a URL" end,
