@@ -1,5 +1,7 @@
 -- Tests `at` and `previous` in kvctl and in the Lua client. spec/manual/transcripts_spec.lua runs the undo recipe.
+local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
+local commands = require "kvserver.admin.commands"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local directory = require "spec.support.directory"
@@ -85,5 +87,21 @@ describe("kvctl", function()
     local first <const>, second <const> = output(line .. "-o json"):match "^(.-)\n(.*)$"
     assert.same({ json.null, "old" }, { json.decode(first).previous, json.decode(second).previous.value })
     assert.equal("none\nold\n", output(line .. "-- sh -c", 'echo "${KVSERVER_PREVIOUS-none}"'))
+  end)
+end)
+
+describe("the command history", function()
+  it("fails if the node drops changes between two pages", function()
+    local warn <const> = stub(arguments, "warn")
+    finally(function() warn:revert() end)
+    local busy <const> = { scan = function() return { ok = true, index = 30 } end }
+    function busy.changes(_, query)
+      if query.after == 10 then return { err_code = "compacted", first_index = 21 } end
+      return { ok = true, events = {}, index = query.after + 10 }
+    end
+    local ok <const>, failure <const> = pcall(commands.by_name["kv.history"].in_console,
+      { http = function() return busy end }, "k")
+    assert.is_false(ok)
+    assert.matches("no longer has the changes at the indices 11 to 20", failure.message)
   end)
 end)

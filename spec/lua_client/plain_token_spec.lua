@@ -2,6 +2,7 @@
 local addresses = require "kvserver.node.addresses"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local console = require "spec.support.console"
 local console_node = require "kvserver.tools.console.node"
 local fake_server = require "spec.io.fake_server"
 local join = require "kvserver.node.join"
@@ -21,7 +22,8 @@ describe("a token without a CA", function()
     for _, target in ipairs {
       "10.0.0.1:7000", "n1:7000", "[fd00::1]:7000", "[::11]:7000", "[1::1]:7000", "128.0.0.1:7000", "127.0.0.256:7000",
       "127.0.0.1.example.com:7000", "kv.localhost:7000", "127.0.0.1:7000,n2:7000", "http://n1:7000,n2:7000",
-      { host = "n1", port = 7000 },
+      { host = "n1", port = 7000 }, "127.16777216:7000", "127.0.65536:7000", "127.256.1:7000", "127.0.0.0.1:7000",
+      "127.09:7000", "127.1.:7000", "127:7000",
     } do
       assert.error_matches(function() client.connect(target, { token = "secret" }) end, REFUSAL)
     end
@@ -30,7 +32,7 @@ describe("a token without a CA", function()
   it("is taken for loopback addresses and for http://, and no other client is refused", function()
     for _, target in ipairs {
       "127.0.0.1:7000", "127.255.3.4:7000", "[::1]:7000", "[0:0:0:0:0:0:0:1]:7000", "LocalHost:7000",
-      "http://n1:7000,HTTP://n2", { port = 7000 },
+      "http://n1:7000,HTTP://n2", { port = 7000 }, "127.1:7000", "127.16777215:7000", "127.1.65535:7000",
     } do
       assert.equal("secret", client.connect(target, { token = "secret" }).token)
     end
@@ -47,7 +49,9 @@ describe("a token without a CA", function()
       assert.matches(REFUSAL, result.stderr)
     end
     assert.matches(REFUSAL, kvctl.run({ endpoints = near, token = "secret" }, "health", "--node", far).stderr)
-    assert.matches(REFUSAL, child.run({ "--console", far, "-e", "1" }, nil, { KVSERVER_TOKEN = "secret" }).stderr)
+    local refused <const> = child.run({ "--console", far, "-e", "1" }, nil, { KVSERVER_TOKEN = "secret" })
+    assert.equal(2, refused.code)
+    assert.matches(REFUSAL, refused.stderr)
     assert.equal(0, #fake.connections)
   end)
 
@@ -76,6 +80,14 @@ describe("a token without a CA", function()
     local _ <close> = assert(console_node.attach(address, 60000, nil, origin))
   end)
 
+  it("may go from the console at an admin socket to the other members of a cluster without TLS", function()
+    local default_token <const> = stub(client, "default_token", "secret")
+    finally(function() default_token:revert() end)
+    local w <close> = console.world()
+    local c <close> = w:console()
+    assert.equal("secret", client.connect("n2:7000", c.node.access).token)
+  end)
+
   it("stops a node that would join another machine without being set up for plain text", function()
     local is_local <const>, default_token <const> = addresses.is_local, client.default_token
     finally(function() addresses.is_local, client.default_token = is_local, default_token end)
@@ -88,5 +100,13 @@ describe("a token without a CA", function()
     config.insecure = true
     assert.is_nil(join.check_address(config))
     assert.equal(1, #fake.connections)
+
+    -- The node is asked for its port only after the check.
+    local node <const> = { members = function() end, standing = function() return {} end }
+    function node.port() error "the join goes on" end
+    config.insecure, config.listen = nil, "127.0.0.1:7000"
+    assert.matches("without TLS", (select(2, join.run(node, config))))
+    config.advertise = "n4:7000"
+    assert.error_matches(function() join.run(node, config) end, "the join goes on")
   end)
 end)

@@ -155,9 +155,16 @@ describe("a typographic character", function()
     assert.matches("\u{201c}a", result.stdout, 1, true)
   end)
 
+  it("has no override with an invalid value", function()
+    local result <const> = child.run({ "--print-config" }, nil, { KVSERVER_VERBATIM = "maybe" })
+    assert.equal(2, result.code)
+    assert.matches('KVSERVER_VERBATIM: expected 1 or 0, got "maybe"', result.stderr, 1, true)
+  end)
+
   it("is accepted in keys, values and ordinary text", function()
     for _, text in ipairs {
       "Ann\u{2019}s \u{2013} data", "\u{2014}", "\u{2013}5\u{a0}\u{b0}C", "say \u{201c}a\u{201d}",
+      "\u{ab}a\u{bb}/",
     } do
       assert.equal(text, ctl.read { "get", "a", "--default", text }.given.default)
     end

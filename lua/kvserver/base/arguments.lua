@@ -71,11 +71,16 @@ local function is_disguised_option(rows, word)
   return (M.find(rows, "--" .. name) or M.find(rows, "-" .. name)) ~= nil
 end
 
+-- Returns whether a value is enclosed in typographic quotes, or begins with one that is never closed, because the
+-- shell has split the text at a space.
+local function is_quoted(text)
+  for _, quote in ipairs(QUOTES) do text = text:gsub(quote, "\0") end -- no argument has this byte
+  return text:find "^\0.*\0$" ~= nil or text:find "^\0[^\0]*$" ~= nil
+end
+
 -- Returns whether a value has a typographic character at a place where a shell would have acted on the plain one.
 local function has_stray_character(rows, text)
-  for _, quote in ipairs(QUOTES) do
-    if text:find("^" .. quote) then return true end
-  end
+  if is_quoted(text) then return true end
   local dashed <const> = with_plain_dashes(text)
   for _, space in ipairs(SPACES) do
     if dashed:find("^" .. space) or dashed:find(space .. "$") or dashed:find(space .. "%-%-?%a") then return true end
@@ -177,6 +182,10 @@ end
 -- @treturn ?table key -> value, and `words`; or nil, a message and, for an unknown option, its flag
 -- @treturn integer the number of positional arguments before `--`
 function M.read(rows, list, is_over)
+  local verbatim <const> = environment.get(VERBATIM)
+  if verbatim and types.boolean(verbatim) == nil then
+    return nil, ("%s: expected 1 or 0, got %s"):format(VERBATIM, values.quote(verbatim))
+  end
   local given <const>, texts <const>, i = { words = {} }, {}, 1
   while i <= #list and list[i] ~= "--" and not (is_over and is_over(given)) do
     if list[i]:find(rows.takes_numbers and "^%-[^%d]" or "^%-.") then

@@ -6,7 +6,7 @@ local M = {}
 
 local DEFAULT_PORTS <const> = { http = "80", https = "443" }
 local HOST_BYTES_MAX <const> = 255
-local PORT_MAX <const>, OCTET_MAX <const> = 65535, 255
+local PORT_MAX <const> = 65535
 local EXPECTED <const> = "HOST:PORT or a URL such as http://HOST:PORT"
 
 --- Splits a URL, or HOST:PORT with a path. An IPv6 address must be in brackets.
@@ -56,11 +56,16 @@ end
 -- @treturn boolean
 function M.is_loopback(host)
   if host:lower() == "localhost" or host:find "^[0:]*:0*1$" then return true end
-  local parts <const> = { host:match "^127%.(%d+)%.(%d+)%.(%d+)$" }
-  for _, part in ipairs(parts) do
-    if tonumber(part) > OCTET_MAX then return false end -- a resolver would look it up as a name
+  -- In a short form such as 127.1, the last number fills the remaining bytes. A resolver takes a host for a name if a
+  -- number is too large, or is no octal number after a leading 0.
+  local rest, bytes = host:match "^127(%..*)$", 3
+  while rest and bytes > 0 do
+    local number <const>, after <const> = rest:match "^%.(%d+)(.*)$"
+    if not number or number:find "^0.*[89]" or tonumber(number) >= 256 ^ (after == "" and bytes or 1) then break end
+    if after == "" then return true end
+    rest, bytes = after, bytes - 1
   end
-  return #parts > 0
+  return false
 end
 
 return M

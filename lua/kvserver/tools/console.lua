@@ -83,12 +83,13 @@ local function run_batch(session, given)
     if not goes_on(outcome) or session.over then return worst end
   end
   if #given.programs == 0 then
-    local are_used = #given.words == 0
+    local are_used, has_run = #given.words == 0, false
     each_statement(session, function(text, line)
-      are_used = are_used or reads_words { text = text }
+      are_used, has_run = are_used or reads_words { text = text }, has_run or text:find "%S" ~= nil
       return goes_on(backslash.run(session, text, "=stdin", line)) and not session.over
     end)
-    if not are_used and worst == EXIT.DONE then fail(unused_words(given.words), EXIT.USAGE, given.format) end
+    if not are_used and not has_run then fail(unused_words(given.words), EXIT.USAGE, given.format) end
+    if not are_used then arguments.warn(unused_words(given.words)) end -- a statement can read them in other ways
   end
   return worst
 end
@@ -108,8 +109,8 @@ function M.run(list)
   if bad_token then fail(bad_token, EXIT.USAGE, given.format) end
   local path <const>, why, code = console_node.resolve(given.target)
   if not path then fail(why, code, given.format) end
-  local node <const>, problem = console_node.attach(path, given.timeout_s and given.timeout_s * 1000, given.ca)
-  if not node then fail(problem, EXIT.NO_ANSWER, given.format) end
+  local node <const>, problem, refusal = console_node.attach(path, given.timeout_s and given.timeout_s * 1000, given.ca)
+  if not node then fail(problem, refusal or EXIT.NO_ANSWER, given.format) end
   if node.about.version ~= version then
     diagnostics.warn(("kvserver: the node has version %s, but the console has version %s; some commands may fail")
       :format(node.about.version, version))

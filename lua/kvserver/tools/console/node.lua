@@ -78,7 +78,8 @@ end
 -- @tparam[opt=5000] number timeout_ms
 -- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.tools.console.remote)
 -- @param[opt] origin the connection of the calling script. The addresses of its members count like its own
--- @return the node; or nil and an error message. The node is a `<close>` value with these fields:
+-- @return the node; or nil, an error message, and EXIT.USAGE if the token would go out without TLS. The node is a
+-- `<close>` value with these fields:
 --   - `about`: `id`, `role`, `term`, `leader_id`, `address`, ...
 --   - `commands`: rows of kvserver.admin.commands. If the caller sets `user_rows`, each new connection adds these
 --   - `path`: the argument `path`
@@ -86,8 +87,11 @@ end
 function M.attach(path, timeout_ms, ca, origin)
   local endpoints <const> = not uv.fs_stat(path) and endpoint.parse_list(path)
   if endpoints then
-    local insecure <const> = client.exposed_endpoint(endpoints, { ca = ca }) and are_plain_members(origin, endpoints)
-    return remote.attach(path, timeout_ms, ca, insecure)
+    local exposed <const> = client.exposed_endpoint(endpoints, { ca = ca })
+    local insecure <const> = exposed and are_plain_members(origin, endpoints)
+    local node <const>, why = remote.attach(path, timeout_ms, ca, insecure)
+    if node then return node end
+    return nil, why, exposed and not insecure and EXIT.USAGE or nil
   end
   local self <const> = setmetatable({ path = path }, Node)
   local ok <const>, why = self:connect(timeout_ms)
