@@ -174,6 +174,9 @@ describe("an import", function()
       ['{"header":{},"kvs":[{"key":"YQ=="}],"more":true}'] = "line 1: the export lacks keys",
       ['{"format":"kvserver-snapshot","version":2}\n{"key":"a"}'] = "line 1: this file is a backup",
       ["a,1\nb,2\n"] = "line 1: unknown format",
+      ["a;1,5\n"] = "put key;value above the first row",
+      ["sep=;\nparameter;value\na;1\n"] = "line 2: expected a header with the columns key and value; rename",
+      ['{"key":"a","value":"1","db":{"h":1}}'] = '"db"; if the file has nested settings, pass --format tree',
       ["key,value,Value\n"] = "line 1: the header has two columns for the value",
       ['key,value\n"a","1\n2"\nb,1,5\n'] = "line 4: the header has no column for cell 3",
       ["key,value\na;1\n"] = 'line 2: expected 2 cells with "," between them, got 1',
@@ -216,6 +219,9 @@ end)
 describe("a file that resembles one that an import refuses", function()
   it("is read", function()
     assert.same({ A = "1" }, (read "A=1\r"))
+    assert.same({ sep = ";", A = "~/x" }, (read "sep=;\nA=~/x\n"))
+    assert.same({ code = "200", message = "Welcome" }, (read '{"code":200,"message":"Welcome"}'))
+    assert.same({ code = "3", message = "Welcome" }, (read('{"code":3,"message":"Welcome"}', "tree")))
     assert.same({ ok = "false", err_code = "7" }, (read '{"ok":"false","err_code":"7"}'))
     assert.same({ error = "a", message = "b", code = "c" }, (read '{"error":"a","message":"b","code":"c"}'))
     assert.same({ a = "1" }, (read "key,value,lease\na,1,two years\n"))

@@ -1,4 +1,5 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
+local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
@@ -11,6 +12,124 @@ local function lines(count, prefix)
   for i = 1, count do list[i] = ('{"key":"%s%05d","value":"%d"}\n'):format(prefix or "k", i, i) end
   return table.concat(list)
 end
+
+-- Passes each further request to `handle`, with its path and a function that sends it, optionally to another path.
+local function intercept(w, handle)
+  function link.open(...)
+    local to <const> = w.open(...)
+    local send <const> = to.send
+    function to.send(_, method, path, request)
+      return handle(path, function(other) return send(to, method, other or path, request) end)
+    end
+    return to
+  end
+end
+
+local function hold(w, query, session)
+  local c <const> = w.node:http()
+  local id <const> = json.decode(c:http("PUT", "/v1/session/create", { body = json.encode(session) }).body).ID
+  assert.equal(200, c:http("PUT", ("/v1/kv/%sacquire=%s"):format(query, id), { body = "1" }).status)
+end
+
+describe("the TTL in an export", function()
+  it("is the remaining time for a token that only reads, also at an index, and if the node omits it there", function()
+    local w <close> = world { tokens = true }
+    w:use_token("writer", { a = "rw" })
+    w:import "key,value,ttl_ms\na,1,600000\n"
+    w:use_token("reader", { a = "r" })
+    task.sleep(500)
+    for _ = 1, 2 do
+      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a", at = w:last_index() })
+      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a" })
+      intercept(w, function(path, send) return send((path:gsub("&remaining=true", ""))) end)
+    end
+    assert.same({}, w.warnings)
+  end)
+
+  it("is the whole TTL at an index, also for more than one page of leases #long", function()
+    local w <close> = world()
+    w:import((lines(1001):gsub("}", ',"ttl_ms":600000}')))
+    task.sleep(500)
+    assert.equal(1001, select(2, w:export { at = w:last_index() }:gsub('"ttl_ms":600000}', "")))
+  end)
+
+  it("needs the history only if a key can have a lease, and is never dropped for its lack", function()
+    local w <close> = world()
+    w:import "a=1\n"
+    task.sleep(500)
+    local download <const>, ttl_ms = listing.download, nil
+    finally(function() listing.download = download end)
+    function listing.download(...)
+      assert(w.node:http():put("b", "1", { ttl_ms = ttl_ms }).ok)
+      local index <const>, moment <const> = download(...)
+      assert(w.node:http():delete("b").ok)
+      task.sleep(500)
+      return index, moment
+    end
+    intercept(w, function(path, send)
+      if not path:find "&at=" then return send() end
+      return { status = 410, headers = {}, body = '{"ok":false,"err_code":"compacted","err_msg":"too old"}' }
+    end)
+    assert.equal("a=1\n", w:export { prefix = "a", format = "env" })
+    ttl_ms = 600000
+    assert.matches("history was too short", tostring(select(2, pcall(w.export, w, { prefix = "b" }))))
+  end)
+
+  it("is that of a session that deletes the key", function()
+    local w <close> = world { tokens = true }
+    w:use_token("writer", { k = "rw" })
+    w:import "k=1\n"
+    local requests <const> = w:record_requests()
+    w:export { prefix = "k" }
+    assert.is_nil(table.concat(requests):find "session")
+    hold(w, "k1?", { TTL = "1m30s", Behavior = "delete" })
+    hold(w, "k2?", { TTL = "60s" })
+    assert.equal("key,value,ttl_ms\nk,1,\nk1,1,90000\nk2,1,\n", w:export { prefix = "k", format = "csv" })
+    hold(w, "k3?flags=7&", { TTL = "60s", Behavior = "delete" })
+    assert.error_matches(function() w:export { prefix = "k3" } end, "pass %-%-no%-flags or %-%-no%-ttl")
+    hold(w, "k4?", { Behavior = "delete" })
+    assert.error_matches(function() w:export { prefix = "k4" } end, "which has no TTL; pass %-%-no%-ttl")
+    assert.same({ "k4=1\n", {} }, { w:export { prefix = "k4", format = "env", no_ttl = true }, w.warnings })
+    w:use_token("reader", { k = "r" })
+    w:export { prefix = "k1" }
+    assert.matches("^1 of the keys are exported as permanent", w.warnings[1])
+  end)
+end)
+
+describe("an import that keeps existing keys", function()
+  it("needs few requests if another client creates most of them meanwhile", function()
+    for _, ending in ipairs { "}", ',"flags":7}' } do
+      local w <close> = world()
+      local download <const> = listing.download
+      local _ <close> = setmetatable({}, { __close = function() listing.download = download end })
+      function listing.download(node, prefix, file)
+        local index <const>, moment <const> = download(node, prefix, file)
+        if prefix == "z" then
+          w:import((lines(20):gsub("}", ending):gsub('"value":"1"', '"value_base64":"/w=="')))
+        end
+        return index, moment
+      end
+      local text <const>, before <const> = (lines(20) .. lines(1, "y") .. '{"key":"z","value":""}'), w:last_index()
+      assert.same({ "y00001", "z" }, w:import(text:gsub("}", ending), { keep_existing = true }).added)
+      assert.is_true(w:last_index() - before < 6)
+    end
+  end)
+
+  it("counts the keys with flags that it has written if the response is lost", function()
+    local w <close> = world()
+    local http_client <const> = getmetatable(w.node:http()).__index
+    local http <const>, is_lost = http_client.http, false
+    finally(function() http_client.http = http end)
+    function http_client:http(method, path, request)
+      local response <const>, kind, text = http(self, method, path, request)
+      if is_lost or path ~= "/v1/txn" or response.status ~= 200 then return response, kind, text end
+      is_lost = true
+      return nil, "timeout", "no response"
+    end
+    assert.same({ "a", "b" }, w:import("key,value,flags\na,1,7\nb,,7\n", { keep_existing = true }).added)
+    assert.is_true(is_lost)
+  end)
+end)
 
 describe("import and export", function()
   it("give back an export of Consul byte for byte, also through JSON Lines", function()
@@ -61,6 +180,8 @@ describe("import and export", function()
     w:import '{"app/":"","app/A":"1","db/":"x"}'
     assert.equal("A=1\n", w:export { prefix = "app/", strip_prefix = true, format = "env" })
     assert.error_matches(function() w:export { prefix = "db/", strip_prefix = true } end, "this key has a value")
+    assert.error_matches(function() w:export { prefix = "ap", strip_prefix = true, format = "env" } end,
+      "digit first; rename the key")
   end)
 
   it("survive the crash of the leader between two batches", function()
@@ -275,6 +396,8 @@ describe("pruning", function()
       w:assert_refused(text, 'the file has no keys, so pruning would remove all keys below "p/"', PRUNE)
     end
     w:assert_refused('{"key":"a","value":"1"}\n{"key":"b","val', "line 2: invalid JSON", PRUNE)
+    w:assert_refused('{"code":16,"message":"no token"}', "an error response",
+      { prefix = "p/", prune = true, format = "json" })
     w:assert_refused(w:export(), 'the keys already begin with "p/"', PRUNE)
     w:assert_refused("a=1\nb=", "line 2: the last line has no end", { prefix = "p/", prune = true, format = "env" })
     assert.same({ "p/b" }, w:import('{"a":"1"}', PRUNE).removed)

@@ -137,9 +137,18 @@ function M.header(text)
   return nil
 end
 
+--- Returns the remedy for a file without a known header.
+-- @tparam string text its first row, which shows the separator
+-- @treturn string
+function M.header_advice(text)
+  local separator <const> = text:gsub('"[^"]*"', ""):match "[,;\t|]" or ","
+  return ("rename these columns, or if there is no header, put %s above the first row"):format(
+    separator == "\t" and "key and value with a tab between them" or "key" .. separator .. "value")
+end
+
 -- Reads up to the header. Returns its layout and its text.
 local function read_header(input, next_line)
-  local titles <const> = {}
+  local titles <const>, first_row = {}, nil
   for text, line in next_line do
     local layout <const> = M.header(text)
     if layout then
@@ -156,11 +165,12 @@ local function read_header(input, next_line)
     end
     if find(text, '[^%s,;|"]') and not find(text, "^%s*#") and not find(text, '^"?sep=') then
       titles[#titles + 1] = { line, values.quote(text) }
+      first_row = first_row or text
     end
     if #titles > TITLE_LINES_MAX then break end
   end
-  input:fail(titles[1] and titles[1][1] or 1, "expected a header with the columns key and value; rename these "
-    .. "columns, or if the file has no header, begin it with key,value")
+  input:fail(titles[1] and titles[1][1] or 1, "expected a header with the columns key and value; %s",
+    M.header_advice(first_row or ""))
 end
 
 local function emit_row(input, line, layout, cells, quoted, emit)

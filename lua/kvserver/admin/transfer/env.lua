@@ -217,10 +217,11 @@ local function refuse(key, why, remedy)
 end
 
 -- Raises an error unless a shell can safely set this variable to this value.
-local function check_variable(key, value)
+local function check_variable(key, value, is_stripped)
   if has_any(key, NOT_IN_VARIABLES) or find(key, "^%d") then
     refuse(key, "--format env and --format sh need the name of a variable, which has only letters, digits and _, and "
-      .. "no digit first", "remove the prefix with --strip-prefix, or use --format jsonl")
+      .. "no digit first", (is_stripped and "rename the key" or "remove the prefix with --strip-prefix")
+      .. ", or use --format jsonl")
   elseif RESERVED[key] then
     refuse(key, "bash sets this variable itself, so neither --format env nor --format sh can")
   elseif EVALUATED[key] and not find(value, EVALUATED[key]) then
@@ -230,8 +231,8 @@ local function check_variable(key, value)
   end
 end
 
-function M.sh.entry(key, value)
-  check_variable(key, value)
+function M.sh.entry(key, value, _, _, _, is_stripped)
+  check_variable(key, value, is_stripped)
   if not has_any(value, NEED_QUOTES) then
     return key .. "=" .. value .. "\n"
   elseif has_any(value, NEED_ESCAPES) or not types.utf8_valid(value) then
@@ -252,8 +253,8 @@ local function disputed_part(value)
   return nil
 end
 
-function M.dotenv.entry(key, value)
-  check_variable(key, value)
+function M.dotenv.entry(key, value, _, _, _, is_stripped)
+  check_variable(key, value, is_stripped)
   if not has_any(value, NEED_QUOTES) then return key .. "=" .. value .. "\n" end
   local disputed <const> = disputed_part(value)
   if disputed then

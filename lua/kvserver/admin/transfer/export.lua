@@ -7,6 +7,7 @@
 local arguments = require "kvserver.base.arguments"
 local endpoints = require "kvserver.admin.endpoints"
 local formats = require "kvserver.admin.transfer.formats"
+local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
 local saved_state = require "kvserver.admin.saved_log.state"
@@ -46,9 +47,12 @@ local function convert(entries, format, options, out)
     elseif flags and not format.has_flags then
       error(("%s: the key has Consul's flags, but the format %s has none; use --format jsonl, csv or consul, or pass "
         .. "--no-flags"):format(spelling.quote(stored_key), options.format), 0)
+    elseif flags and ttl_ms then
+      error(("%s: the key has Consul's flags and expires with its session, but an import cannot set both; pass "
+        .. "--no-flags or --no-ttl"):format(spelling.quote(stored_key)), 0)
     else
       count = count + 1
-      local text <const>, more <const> = text_of(key, value, flags, ttl_ms, count)
+      local text <const>, more <const> = text_of(key, value, flags, ttl_ms, count, options.strip_prefix)
       if not text then return nil, more end
       if more then
         warnings[more] = warnings[more] or { first = key, count = 0 }
@@ -80,6 +84,19 @@ local function write_keys(entries, out, options)
   return done.count
 end
 
+-- Returns a function that gives the TTL of a key that a Consul session holds, and the set that gets the keys whose
+-- sessions the node does not show. The sessions are read when the first such key appears.
+local function session_ttls(to)
+  local unknown <const>, sessions = {}, nil
+  return function(key, id)
+    sessions = sessions or listing.sessions(to)
+    if not sessions[id] then unknown[key] = true end
+    if not (sessions[id] and sessions[id].deletes_keys) then return nil end
+    return sessions[id].ttl_ms or error(("%s: the key ends with its Consul session, which has no TTL; pass --no-ttl to "
+      .. "export it as a permanent key"):format(spelling.quote(key)), 0)
+  end, unknown
+end
+
 local function export_cluster(connection, path, options)
   local prefix <const> = options.prefix or ""
   local node <close> = endpoints.of_one_cluster(connection)
@@ -90,18 +107,28 @@ local function export_cluster(connection, path, options)
   room:guard(out)
   room:guard(file)
   room:guard(ttls)
-  local index, moment, changed, can_expire = options.at, options.at, 0, true
+  local to <close> = link.open(node)
+  local index, moment, can_expire = options.at, options.at, not options.no_ttl
   if options.at then
-    changed, can_expire = listing.download_past(node, prefix, file, options.at, not options.no_flags)
+    can_expire = listing.download_past(node, prefix, file, options.at) and can_expire
   else
+    -- A key can only get a lease by a change. If there is none after this index, the history is not needed.
+    local without_leases <const> = can_expire and listing.index_without_leases(to)
     index, moment = listing.download(node, prefix, file)
+    if without_leases and index <= without_leases then can_expire = false end
   end
-  if can_expire and not options.no_ttl then listing.download_ttls(node, prefix, ttls, moment, options.at ~= nil) end
-  local function entries(on_block) return listing.entries_with_ttls(file, ttls, on_block) end
-  local count <const> = write_keys(entries, out, options)
-  if changed > 0 then
-    arguments.warn(("the history does not store Consul's flags, so they are unknown for the keys that have changed "
-      .. "since this index (%d)"):format(changed))
+  local ended <const> = can_expire and listing.download_ttls(to, prefix, ttls, moment, options.at ~= nil) or 0
+  local session_ttl <const>, unknown <const> = session_ttls(to)
+  local count <const> = write_keys(function(on_block)
+    return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
+  end, out, options)
+  if options.at and ended > 0 then
+    arguments.warn(("%d of the keys got ttl_ms %d, because their leases have ended, so they expire right after an "
+      .. "import; read a saved log with --from, which has their TTLs, or pass --no-ttl"):format(ended, TTL_MS_MIN))
+  end
+  if next(unknown) then
+    arguments.warn(("%d of the keys are exported as permanent, but can end with a Consul session that has just ended, "
+      .. "or that the token may not see; use a token that may write them"):format(#values.sorted_keys(unknown)))
   end
   out:publish(room)
   return count, index

@@ -9,10 +9,11 @@
 --                value, flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the
 --                line
 --     first      the text at the beginning of an export
---     entry      function(key, value, flags, ttl_ms, count) -> the text of one key; `count` includes this key. A second
---                result is a warning about other programs that read the file. Raises an error if the format cannot
---                express the key or the value. If the key needs a further column, the results are nil and the format
---                with this column, in which the export starts again
+--     entry      function(key, value, flags, ttl_ms, count, is_stripped) -> the text of one key; `count` includes this
+--                key, and `is_stripped` tells that its prefix is removed. A second result is a warning about other
+--                programs that read the file. Raises an error if the format cannot express the key or the value. If the
+--                key needs a further column, the results are nil and the format with this column, in which the export
+--                starts again
 --     last       function(count) -> the text at the end
 --     has_flags, has_ttl   true: an export contains Consul's flags; the TTLs
 --     has_unique_keys      true: a repeated key is an error, even with the same value
@@ -36,22 +37,26 @@ M.by_name = {
   etcd = json_formats.etcd, csv = csv, env = env.dotenv, sh = env.sh,
 }
 
-local function is_etcd_error(input)
+-- Returns the object in a file if it has the form of an error of etcd, and its code does not mean success.
+local function etcd_error(input)
   local body <const> = input.bytes <= ERROR_BYTES_MAX and json.decode(input.head:sub(input.start + 1))
   if type(body) ~= "table" or not math.type(body.code) or type(body.message or body.error) ~= "string" then
-    return false
+    return nil
   end
   for name in pairs(body) do
-    if not ETCD_ERROR_FIELDS[name] then return false end
+    if not ETCD_ERROR_FIELDS[name] then return nil end
   end
-  return true
+  return (body.error or body.code ~= 0 and body.code // 100 ~= 2) and body or nil
 end
 
 -- A saved response must not pass as a table of keys, as a tree, or as CSV with a title.
-local function refuse_responses(input)
-  local head <const>, start <const> = input.head, input.start + 1
-  if head:find(NODE_ERROR, start) or head:find(PAGE, start) or is_etcd_error(input) then
+local function refuse_responses(input, given)
+  local head <const>, start <const>, failure <const> = input.head, input.start + 1, etcd_error(input)
+  if head:find(NODE_ERROR, start) or head:find(PAGE, start) or failure and failure.error then
     input:fail(1, "expected keys, but this is an error response or a web page; download the file again")
+  elseif failure and (input.prunes or given ~= "json" and given ~= "tree") then
+    input:fail(1, "expected keys, but this is an error response, or looks like one; download the file again, or if "
+      .. "these are keys, %s", input.prunes and "put the code in double quotes" or "pass --format json")
   elseif head:find(NODE_LISTING, start) then
     input:fail(1, "this is one page of GET /kv, which can lack keys; use kvctl export, or import the output of "
       .. "jq .entries")
@@ -61,7 +66,7 @@ end
 local function guess(input, begins_as_env)
   local name <const> = not begins_as_env and json_formats.recognize(input)
   if name then return name end
-  local count, first, first_text, has_assignment = 0, nil, "", false
+  local count, first, first_text, has_assignment, has_rows = 0, nil, "", false, false
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
       count = count + 1
@@ -72,14 +77,17 @@ local function guess(input, begins_as_env)
         has_assignment = true -- or a line above the header of CSV, such as sep=;
       elseif csv.header(text) then
         return "csv"
+      elseif count == 2 and first_text:find "^sep=[,;|\t]$" then
+        has_rows = true
       end
     end
     if count == LINES_SEEN_MAX then break end
   end
+  if has_rows then return "csv" end
   if has_assignment then return "env" end
   input:check_utf8(first, first_text)
   input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV whose header names the columns key and "
-    .. "value")
+    .. "value; for CSV, %s", csv.header_advice(first_text))
 end
 
 --- Recognizes the format from the content of a file. Raises an error if that fails, or if the file is not text.
@@ -92,7 +100,7 @@ function M.recognize(input, given)
   if (input.head:match "[^\r\n][^\n]*" or ""):find("\0", 1, true) then input:fail(1, "%s", source.NOT_TEXT) end
   -- The first key of a .env file can look like a comment in JSON (//a).
   local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
-  if not begins_as_env then refuse_responses(input) end
+  if not begins_as_env then refuse_responses(input, given) end
   input.named_format, input.format = given, given or guess(input, begins_as_env)
   return input.format
 end

@@ -185,21 +185,59 @@ local function has_existing_key(response)
   return body.err_code == "condition_failed" or consul_error and consul_error.What:find "index is stale" ~= nil
 end
 
--- Sends items in one request. If the request is too large for the node, or one of its conditions is false, sends each
--- half. Adds the keys that another client has created meanwhile to the set `plan.existing`.
-local function send_batch(plan, items, first, last, send)
-  local response <const> = send(items, first, last)
+-- Each of the next two functions reads the keys of conditional items. It returns position -> whether the key has the
+-- content of its item, for the keys that exist; nothing if the node refuses, because the values are too large.
+
+local function find_native(to, items)
+  local keys <const>, found <const> = {}, {}
+  for i, item in ipairs(items) do keys[i] = json.decode(item:match "^[^\t]*").key end
+  local response <const> = to:send("POST", "/kv/mget", { body = json.encode { keys = keys } })
+  local body <const> = response.status == 200 and json.decode(response.body) or {}
+  for i, key in ipairs(keys) do
+    -- The content does not matter: the cluster recognizes a retry of these items, so another client has written it.
+    if (body.values or {})[key] or (body.values_base64 or {})[key] then found[i] = false end
+  end
+  return found
+end
+
+local function find_flagged(to, items)
+  local wanted <const>, reads <const>, found <const> = {}, {}, {}
+  for i, item in ipairs(items) do
+    wanted[i] = json.decode(item).KV
+    reads[i] = { KV = { Verb = "get-or-empty", Key = wanted[i].Key } }
+  end
+  local response <const> = to:send("PUT", "/v1/txn", { body = json.encode(reads) })
+  local body <const> = response.status == 200 and json.decode(response.body) or {}
+  for i, result in ipairs(body.Results or {}) do
+    local stored <const> = result.KV
+    if stored.ModifyIndex > 0 then
+      local value <const> = stored.Value == json.null and "" or stored.Value
+      found[i] = stored.Flags == wanted[i].Flags and value == wanted[i].Value
+    end
+  end
+  return found
+end
+
+-- Sends items in one request. If some of their keys exist by now, adds them to the set `plan.existing`, and sends the
+-- others. If the request, or the search for these keys, is too large for the node, sends each half.
+local function send_batch(plan, to, items, send, find)
+  local response <const>, is_in_doubt <const> = send(items)
   if response.status == 200 and response.body:find "^{" then return end -- a proxy can send 200 with a page
   local exists <const> = plan.keeps and has_existing_key(response)
-  if exists and first == last then
-    local item <const> = json.decode(items[first]:match "^[^\t]*")
-    plan.existing[item.key or item.KV.Key] = true
-    return
+  if not exists and (response.status ~= TOO_LARGE or #items == 1) then error(link.failure(response)) end
+  local found <const>, rest <const> = exists and find(to, items) or {}, {}
+  for i, item in ipairs(items) do
+    if found[i] == nil and #items > 1 then
+      rest[#rest + 1] = item
+    elseif not (found[i] and is_in_doubt) then -- otherwise the attempt whose response was lost has written the key
+      local fields <const> = json.decode(item:match "^[^\t]*")
+      plan.existing[fields.key or fields.KV.Key] = true
+    end
   end
-  if not exists and response.status ~= TOO_LARGE or first == last then error(link.failure(response)) end
-  local middle <const> = (first + last) // 2
-  send_batch(plan, items, first, middle, send)
-  send_batch(plan, items, middle + 1, last, send)
+  local size <const> = #rest < #items and #rest or (#rest + 1) // 2
+  for first = 1, #rest, math.max(size, 1) do
+    send_batch(plan, to, table.move(rest, first, math.min(first + size - 1, #rest), 1, {}), send, find)
+  end
 end
 
 -- Takes the next items from an iterator. Returns nil if there are none.
@@ -240,18 +278,18 @@ end
 
 -- Each of the next three functions returns the path and the body of the request for some items.
 
-local function put_request(items, first, last)
-  return "/kv/mput", '{"entries":[' .. table.concat(items, ",", first, last) .. "]}"
+local function put_request(items)
+  return "/kv/mput", '{"entries":[' .. table.concat(items, ",") .. "]}"
 end
 
-local function create_request(items, first, last)
+local function create_request(items)
   local conditions <const>, operations <const> = {}, {}
-  for i = first, last do conditions[#conditions + 1], operations[#operations + 1] = items[i]:match "^([^\t]*)\t(.*)" end
+  for i, item in ipairs(items) do conditions[i], operations[i] = item:match "^([^\t]*)\t(.*)" end
   return "/txn", '{"if":[' .. table.concat(conditions, ",") .. '],"then":[' .. table.concat(operations, ",") .. "]}"
 end
 
-local function delete_request(items, first, last)
-  return "/kv/mdelete", '{"keys":[' .. table.concat(items, ",", first, last) .. "]}"
+local function delete_request(items)
+  return "/kv/mdelete", '{"keys":[' .. table.concat(items, ",") .. "]}"
 end
 
 -- With a client id, the cluster applies a retried batch only once, so a late copy cannot overwrite a newer value.
@@ -263,7 +301,7 @@ local function send_native(plan, to, request_of, next_item, on_sent)
     return to:send("POST", path .. "?mode=sync", { body = body, headers = { ["X-Client-Id"] = id, ["X-Seq"] = seq } })
   end
   for items in function() return next_batch(next_item, BATCH_ITEMS_MAX) end do
-    send_batch(plan, items, 1, #items, send)
+    send_batch(plan, to, items, send, find_native)
     on_sent(#items)
   end
 end
@@ -271,15 +309,15 @@ end
 -- Only Consul's API can set flags.
 local function send_flagged(plan, to, next_item, on_sent)
   local workers <const>, failure = {}, nil
-  local function send(items, first, last)
-    return to:send("PUT", "/v1/txn", { body = "[" .. table.concat(items, ",", first, last) .. "]" })
+  local function send(items)
+    return to:send("PUT", "/v1/txn", { body = "[" .. table.concat(items, ",") .. "]" })
   end
   local function work()
     while not failure do
       -- The workers share the iterator, which can skip many items. In a coroutine, it is not preempted.
       local items <const> = coroutine.wrap(next_batch)(next_item, TXN_ITEMS_MAX)
       if not items then return end
-      local ok <const>, why = pcall(send_batch, plan, items, 1, #items, send)
+      local ok <const>, why = pcall(send_batch, plan, to, items, send, find_flagged)
       if ok then on_sent(#items) else failure = failure or why end
     end
   end
@@ -325,7 +363,7 @@ function M.run(node, path, options)
   if prunes and prefix == "" then error("prune: expected a prefix that is not empty", 0) end
   if prunes and options.keep_existing then error("expected either prune or keep_existing", 0) end
   local input <close> = source.open(path)
-  input.ignores_ttl = options.no_ttl
+  input.ignores_ttl, input.prunes = options.no_ttl, prunes
   local result <const> = { format = formats.recognize(input, options.format) }
   local to <close> = link.open(node)
   local line <close> = progress.open()

@@ -62,7 +62,7 @@ end
 
 -- Returns a record with names in lower case, and with only the fields in USED; then the set of all its names.
 local function tidy(input, line, record)
-  local clean <const>, names <const>, leases <const>, unknown = {}, {}, {}, nil
+  local clean <const>, names <const>, leases <const>, unknown, is_nested = {}, {}, {}, nil, false
   for name, value in pairs(record) do
     local lower = name:lower()
     names[lower] = true
@@ -79,8 +79,9 @@ local function tidy(input, line, record)
       leases[#leases + 1] = value ~= null and value or nil
     elseif lower == "ttl" or lower == "tll" or lower == "ttlms" then
       input:fail(line, "%s", mistake.unknown("field", lower, USED))
-    elseif not HISTORY[lower] and (not unknown or name < unknown) then
-      unknown = name
+    elseif not HISTORY[lower] then
+      if not unknown or name < unknown then unknown = name end
+      is_nested = is_nested or type(value) == "table" and value ~= null
     end
   end
   if not clean.key then input:fail(line, "expected the field key") end
@@ -88,8 +89,9 @@ local function tidy(input, line, record)
     for _, lease in ipairs(leases) do input:check_lease(line, lease) end
   end
   if unknown then
-    input:doubt(line, input.format, ("unknown field %s%s; remove it"):format(values.quote(unknown),
-      mistake.suggestion(unknown:lower(), USED)), "to ignore such fields")
+    input:doubt(line, input.format, ("unknown field %s%s; %sremove it"):format(values.quote(unknown),
+      mistake.suggestion(unknown:lower(), USED), is_nested and USE_TREE .. "; otherwise " or ""),
+      "to ignore such fields")
   end
   return clean, names
 end

@@ -158,7 +158,8 @@ function Stream:fields()
 end
 
 --- Walks through a response to GET /v1/kv?recurse.
--- @treturn function an iterator that returns a key and its value; then its flags, `created` and `modified`, as digits
+-- @treturn function an iterator that returns a key and its value; then its flags, `created` and `modified`, as digits;
+--   then the session that holds the key, if there is one
 function Stream:entries()
   local next_item <const> = self:items()
   return function()
@@ -170,7 +171,7 @@ function Stream:entries()
     if not next_item() then return nil end
     local entry <const> = self:value()
     value = entry.Value ~= json.null and types.base64_decode(entry.Value) or ""
-    return entry.Key, value, entry.Flags, entry.CreateIndex, entry.ModifyIndex
+    return entry.Key, value, entry.Flags, entry.CreateIndex, entry.ModifyIndex, entry.Session
   end
 end
 

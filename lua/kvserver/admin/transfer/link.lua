@@ -102,8 +102,9 @@ end
 -- @tparam string path
 -- @tparam[opt] table request `body`, `headers`, and `timeout_ms` for the first attempt
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
+-- @treturn boolean whether an earlier attempt can have had an effect
 function Link:send(method, path, request)
-  local transport <const>, tried, has_failed = {}, nil, false
+  local transport <const>, tried, has_failed, is_in_doubt = {}, nil, false, false
   local is_stream <const>, retry_ms <const> = self.file and self.file.is_stream, self:retry_ms()
   function transport.send(timeout_ms)
     if self.file then self.file:clear() end
@@ -126,7 +127,7 @@ function Link:send(method, path, request)
       self.target = leader or self.targets[self.at]
     end
     local is_first <const> = not has_failed -- later redirects get a pause, because nodes can name each other
-    has_failed = true
+    has_failed, is_in_doubt = true, is_in_doubt or not leader
     return leader and is_first and "leader" or "other"
   end
   local result <const> = retry.run(current_client(self).clock, transport, {
@@ -138,7 +139,7 @@ function Link:send(method, path, request)
   local summary = result.response
   -- The last attempt may have gone to a follower, although the leader has said why it refuses.
   if summary and summary.status == REDIRECT and result.refusal then summary = result.refusal.response end
-  if not errors.can_retry(summary, result.kind) then return summary.whole end
+  if not errors.can_retry(summary, result.kind) then return summary.whole, is_in_doubt end
   if summary then error(M.failure(summary.whole)) end
   errors.raise(result.kind, result.text)
 end

@@ -14,8 +14,6 @@ local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local link = require "kvserver.admin.transfer.link"
 local source = require "kvserver.admin.transfer.source"
-local spelling = require "kvserver.base.spelling"
-local spool = require "kvserver.admin.transfer.spool"
 local types = require "kvserver.types"
 
 local M = {}
@@ -39,66 +37,43 @@ function M.download(node, prefix, file)
   return index, math.tointeger(tonumber(response.headers["x-raft-index"]))
 end
 
--- Returns the keys with a prefix that have flags now (key -> `flags` and `modified`), and the number of keys that have
--- not changed since an index.
-local function present_flags(node, prefix, at)
-  local file <close> = spool.open()
-  M.download(node, prefix, file)
-  local flagged <const>, unchanged = {}, 0
-  local input <const> = source.of(file:rewind(), "the response of the node")
-  for key, _, flags, _, modified in json_stream.open(input):entries() do
-    if flags ~= "0" then flagged[key] = { flags = flags, modified = tonumber(modified) } end
-    if tonumber(modified) <= at then unchanged = unchanged + 1 end
-  end
-  return flagged, unchanged
-end
-
---- Like `download`, for the keys at a log index. They come from pages of GET /kv. The history has no flags, so these
--- come from the present keys. Raises an error if a key has flags, but has changed since.
+--- Like `download`, for the keys at a log index. They come from pages of GET /kv, which have no flags and no sessions.
 -- @param node the connection of a console
 -- @tparam string prefix
 -- @param file an empty file of kvserver.admin.transfer.spool
 -- @tparam integer at
--- @tparam boolean wants_flags false: no key gets flags
--- @treturn integer the number of keys whose flags are wanted but unknown, because the keys have changed
 -- @treturn boolean whether one of the keys had a TTL or a lease
-function M.download_past(node, prefix, file, at, wants_flags)
-  local flagged, unchanged = {}, 0
-  if wants_flags then flagged, unchanged = present_flags(node, prefix, at) end
-  local after, count, has_leases, separator = nil, 0, false, ""
+function M.download_past(node, prefix, file, at)
+  local after, has_leases, separator = nil, false, ""
   file:write "["
   repeat
     local page <const> = common.expect(node:http():scan { prefix = prefix, after = after, limit = PAGE_KEYS, at = at })
     local items <const> = {}
     for i, entry in ipairs(page.entries) do
-      local now <const> = flagged[entry.key]
-      if now and now.modified > at then
-        error(("%s: the key has flags, and the history does not store its earlier ones; read a saved log with --from, "
-          .. "or pass --no-flags"):format(spelling.quote(entry.key)), 0)
-      end
-      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":%s,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
-        separator, json.encode(entry.key), now and now.flags or "0", types.base64_encode(entry.value), entry.created,
-        entry.modified)
+      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":0,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
+        separator, json.encode(entry.key), types.base64_encode(entry.value), entry.created, entry.modified)
       separator, has_leases = ",", has_leases or entry.lease ~= nil
     end
     file:write(table.concat(items))
-    after, count = page.next, count + #items
+    after = page.next
   until after == ""
   file:write "]"
-  return wants_flags and count - unchanged or 0, has_leases
+  return has_leases
 end
 
 --- Reads a download from its beginning.
 -- @param file the file of `download`
 -- @tparam[opt] function on_block gets the share of the file that has been read
--- @treturn function an iterator that returns a key, its value, and its flags as digits (nil if they are 0)
-function M.entries(file, on_block)
+-- @tparam[opt] function session_ttl gets a key and the Consul session that holds it, and returns a TTL or nil
+-- @treturn function an iterator that returns a key, its value, its flags as digits (nil if they are 0), and the result
+--   of `session_ttl`
+function M.entries(file, on_block, session_ttl)
   local input <const> = source.of(file:rewind(), "the response of the node")
   input.on_block = on_block
   local next_entry <const> = json_stream.open(input):entries()
   return function()
-    local key <const>, value, flags = next_entry()
-    return key, value, flags ~= "0" and flags or nil
+    local key <const>, value, flags, _, _, session = next_entry()
+    return key, value, flags ~= "0" and flags or nil, session and session_ttl and session_ttl(key, session)
   end
 end
 
@@ -108,6 +83,26 @@ local function get(to, path)
   return response.body
 end
 
+--- Returns a recent log index at which the cluster had no lease.
+-- @param to a link of kvserver.admin.transfer.link
+-- @treturn ?integer nil if it has leases
+function M.index_without_leases(to)
+  local status <const> = json.decode(to:send("GET", "/status").body) or {}
+  return status.leases == 0 and status.last_applied or nil
+end
+
+--- Returns the Consul sessions that the token may see.
+-- @param to a link of kvserver.admin.transfer.link
+-- @treturn table id -> `deletes_keys`, and `ttl_ms` if the session has a TTL
+function M.sessions(to)
+  local sessions <const> = {}
+  for _, session in ipairs(json.decode(get(to, "/v1/session/list"))) do
+    local ttl_ms <const> = types.duration_ms(session.TTL)
+    sessions[session.ID] = { deletes_keys = session.Behavior == "delete", ttl_ms = ttl_ms ~= 0 and ttl_ms or nil }
+  end
+  return sessions
+end
+
 --- Finds the keys with a prefix that have a TTL or a lease. Consul's listing does not show this.
 -- @param to a link of kvserver.admin.transfer.link
 -- @tparam string prefix
@@ -115,8 +110,7 @@ end
 -- @treturn function an iterator that returns a key, its lease, and the milliseconds that this lease has left now. Nodes
 --   of 0.11.0 do not tell that time together with `at`
 function M.expiring_keys(to, prefix, at)
-  local status <const> = json.decode(to:send("GET", "/status").body) or {}
-  local has_none <const> = status.leases == 0 and (not at or status.last_applied == at)
+  local has_none <const> = not at and M.index_without_leases(to)
   local path <const> = ("/kv?keys_only=true&read=readindex&limit=%d&prefix=%s%s&after="):format(PAGE_KEYS,
     httpclient.percent_encode(prefix), at and "&remaining=true&at=" .. at or "")
   local entries, position, after = {}, 0, not has_none and "" or nil
@@ -137,37 +131,49 @@ function M.expiring_keys(to, prefix, at)
   end
 end
 
--- Returns lease -> a field of this lease, for all leases that the token may use.
-local function lease_times(to, field)
+-- Returns lease -> its whole TTL, for all leases that the token may use. Reading its keys is not enough.
+local function whole_times(to)
   local times <const>, after = {}, nil
   repeat
     local page <const> = json.decode(get(to, "/leases" .. (after and "?after=" .. after or "")))
-    for _, lease in ipairs(page.leases) do times[lease.lease] = lease[field] end
+    for _, lease in ipairs(page.leases) do times[lease.lease] = lease.ttl_ms end
     after = page.next
   until after == ""
   return times
 end
 
+-- Returns lease -> the time that it has left, for the leases of the present keys with a prefix.
+local function remaining_times(to, prefix)
+  local times <const> = {}
+  for _, lease, ms in M.expiring_keys(to, prefix) do times[lease] = ms end
+  return times
+end
+
 --- Downloads the TTLs that the keys with a prefix had at a log index.
--- @param node the connection of a console
+-- @param to a link of kvserver.admin.transfer.link
 -- @tparam string prefix
 -- @param file an empty file of kvserver.admin.transfer.spool
 -- @tparam integer at
--- @tparam boolean is_past true: the whole TTL of each lease; false: the time that it has left
-function M.download_ttls(node, prefix, file, at, is_past)
-  local to <close> = link.open(node)
+-- @tparam boolean is_past true: prefer the whole TTL of each lease; false: prefer the time that it has left
+-- @treturn integer the number of keys whose lease has ended
+function M.download_ttls(to, prefix, file, at, is_past)
+  local wholes, remainders, ended = nil, nil, 0
+  local function whole(lease)
+    wholes = wholes or whole_times(to)
+    return wholes[lease]
+  end
+  local function remaining(lease)
+    remainders = remainders or remaining_times(to, prefix)
+    return remainders[lease]
+  end
   local ok <const>, why <const> = pcall(function()
-    local times
-    for key, lease, ttl_ms in M.expiring_keys(to, prefix, at) do
-      local ms = ttl_ms
-      if is_past or not ms then
-        times = times or lease_times(to, is_past and "ttl_ms" or "expires_in_ms")
-        ms = times[lease] or 0
-      end
+    for key, lease, left_ms in M.expiring_keys(to, prefix, at) do
+      local ms <const> = is_past and whole(lease) or left_ms or remaining(lease) or whole(lease) or 0
+      if ms == 0 then ended = ended + 1 end
       file:write(("%d %s\n"):format(ms, types.base64_encode(key)))
     end
   end)
-  if ok then return end
+  if ok then return ended end
   if is_past or errors.kind_of(why) ~= "compacted" then error(why, 0) end
   errors.raise("compacted", "the node's history was too short to find the keys that expire; try again, raise "
     .. "--watch-history-bytes, or pass --no-ttl")
@@ -177,9 +183,10 @@ end
 -- @param file the file of `download` or `download_past`
 -- @param ttls the file of `download_ttls` for the same keys and index; an empty file means that no key expires
 -- @tparam[opt] function on_block
+-- @tparam[opt] function session_ttl
 -- @treturn function
-function M.entries_with_ttls(file, ttls, on_block)
-  local next_entry <const>, stream <const> = M.entries(file, on_block), ttls:rewind()
+function M.entries_with_ttls(file, ttls, on_block, session_ttl)
+  local next_entry <const>, stream <const> = M.entries(file, on_block, session_ttl), ttls:rewind()
   local function next_ttl()
     local line <const>, why <const> = stream:read "l"
     if why then error(("%s: %s"):format(ttls.name, why), 0) end
@@ -190,9 +197,9 @@ function M.entries_with_ttls(file, ttls, on_block)
   local expiring, ttl_ms = next_ttl()
   if not expiring then return next_entry end
   return function()
-    local key <const>, value <const>, flags <const> = next_entry()
+    local key <const>, value <const>, flags <const>, session_ms <const> = next_entry()
     assert(key or not expiring, "the node has listed different keys at one index")
-    if not key or key ~= expiring then return key, value, flags end
+    if not key or key ~= expiring then return key, value, flags, session_ms end
     local ms <const> = ttl_ms
     expiring, ttl_ms = next_ttl()
     return key, value, flags, ms

@@ -32,7 +32,7 @@ Source.__index = Source
 -- @param stream
 -- @tparam string name the name for messages
 -- @return the source. Its field `head` has the first block. The caller can set `named_format`, the format that the user
---   has named, and `ignores_ttl`, which accepts keys with leases
+--   has named; `ignores_ttl`, which accepts keys with leases; and `prunes`, if the import removes other keys
 function M.of(stream, name)
   local self <const> = setmetatable({ stream = stream, name = name, start = 0, noted = {} }, Source)
   self.bytes = stream:seek "end"
