@@ -867,9 +867,13 @@ function hasCondition(value) {
   return names.some(name => /^if-(none-)?match$/i.test(name));
 }
 
-/** @param {Record<string, unknown>} headers */
-function hasToken(headers) {
-  return Boolean(headers["X-Token"] || headers["X-Consul-Token"]) || /bearer /i.test(String(headers.Authorization));
+/**
+ * Returns whether a request has a token in one of the places at which the three APIs of a node accept it.
+ * @param {Record<string, unknown>} headers @param {Record<string, unknown>} parameters
+ */
+function hasToken(headers, parameters) {
+  return Boolean(parameters.token) || Object.entries(headers).some(([name, value]) =>
+    value && (/token$/i.test(name) || (/authorization$/i.test(name) && !/^basic /i.test(String(value)))));
 }
 
 /** @param {Record<string, unknown>} headers @param {Record<string, unknown>} parameters */
@@ -1313,7 +1317,7 @@ class Transport {
     options.signal?.throwIfAborted();
     if (options.signal instanceof EventTarget) setMaxListeners(Infinity, options.signal); // many calls can share it
     const headers = { "X-Token": this.settings.token(), ...options.headers };
-    if (hasToken(headers)) this.checkTokenIsSafe();
+    if (hasToken(headers, options)) this.checkTokenIsSafe();
     return new Call(method, path, body, { ...options, headers, timeout, retryFor });
   }
 

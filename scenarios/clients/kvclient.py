@@ -735,9 +735,12 @@ def _normalize_headers(headers: Mapping[str, Any]) -> _Json:
     return {name.title(): value for name, value in headers.items()}
 
 
-def _has_token(headers: _Json) -> bool:
-    is_bearer = "bearer " in str(headers.get("Authorization")).lower()
-    return is_bearer or "X-Token" in headers or "X-Consul-Token" in headers
+def _has_token(request: _Request) -> bool:
+    """Returns whether a request has a token in one of the places at which the three APIs of a node accept it."""
+    for name, value in request.headers.items():
+        if name.endswith("Token") or (name.endswith("Authorization") and not str(value).lower().startswith("basic ")):
+            return True
+    return "&token=" in "&" + request.query
 
 
 def _is_raw(headers: _Json, query: _Json) -> bool:
@@ -1088,7 +1091,7 @@ class _Transport:
                 value = request.headers.get(name)
                 if isinstance(value, str) and _INVALID_IN_HEADER.search(value):
                     raise ValueError(f"{name}: contains a line break or another character that HTTP does not allow")
-            if _has_token(request.headers):
+            if _has_token(request):
                 self._settings.check_token_is_safe()
             if request.written_key:
                 return self._write(session, request)

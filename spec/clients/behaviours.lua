@@ -857,8 +857,10 @@ return {
     assert Client("http://" + near, token="t").put("a", "1")
     late = Client(near)
     fails("without TLS", setattr, late, "token", "t")
-    for headers in {"x-token": "t"}, {"Authorization": "Bearer t"}:
-        fails("without TLS", late.request, "DELETE", "/kv/a", None, headers)
+    for name in "x-token", "Authorization", "X-Consul-Token", "Token", "Grpc-Metadata-Authorization":
+        fails("without TLS", late.request, "DELETE", "/kv/a", None, {name: "t"})
+    fails("without TLS", lambda: late.request("GET", "/v1/kv/a", token="t"))
+    assert late.request("GET", "/kv/a", None, {"Authorization": "Basic dTpw"})["value"] == "1"
     os.environ.update(KVSERVER_TOKEN="t", KVSERVER_ENDPOINTS=near)
     fails("without TLS", kv, "DELETE", "/kv/a")
     assert Client(token=None).get("a").value == "1"
@@ -871,9 +873,11 @@ return {
     new Client(["LocalHost:1", "127.9.9.9:1", "[::1]:1", "[0:0::1]:1", "https://" + near], { token });
     assert(await new Client("http://" + near, { token }).put("a", "1"));
     const late = new Client(near);
-    for (const headers of [{ "x-token": token }, { Authorization: "Bearer t" }]) {
-      await fails("without TLS", () => late.request("DELETE", "/kv/a", null, { headers }));
+    for (const name of ["x-token", "Authorization", "X-Consul-Token", "Token", "Grpc-Metadata-Authorization"]) {
+      await fails("without TLS", () => late.request("DELETE", "/kv/a", null, { headers: { [name]: token } }));
     }
+    await fails("without TLS", () => late.request("GET", "/v1/kv/a", null, { token }));
+    same((await late.request("GET", "/kv/a", null, { headers: { Authorization: "Basic dTpw" } })).value, "1");
     late.token = token;
     for (const call of [() => late.delete("a"), () => late.watch("a").next(), () => late.lock("b", {}, () => {})]) {
       await fails("without TLS", call);
@@ -881,6 +885,12 @@ return {
     Object.assign(process.env, { KVSERVER_TOKEN: token, KVSERVER_ENDPOINTS: near });
     await fails("without TLS", () => kv("DELETE", "/kv/a"));
     same((await new Client({ token: null }).get("a")).value, "1");
+  ]=] },
+
+  { "takes a token for any endpoint if it has a CA", tls = true, python = [=[
+    assert Client("far.example:1", token="t").token == "t"
+  ]=], javascript = [=[
+    same(new Client("far.example:1", { token: "t" }).token, "t");
   ]=] },
 
   -- ---- scans ----
@@ -961,6 +971,16 @@ return {
     await fails("set TMPDIR to a writable directory with free space", () => list(client.scan("s/")));
     same((await list(client.scan("s/1"))).length, 100);
     same((await list(client.scan("s/", { snapshot: false }))).length, 200);
+  ]=] },
+
+  { "reads each page of a scan back from its temporary file", python = [=[
+    keys = [f"s/{i:02}" for i in range(28)]
+    for key in keys: assert client.put(key, "x" * 900000)
+    assert [entry.key for entry in client.scan("s/")] == keys
+  ]=], javascript = [=[
+    const keys = await together(28, i => `s/${10 + i}`);
+    for (const key of keys) assert(await client.put(key, "x".repeat(900000)));
+    same((await list(client.scan("s/"))).map(entry => entry.key), keys);
   ]=] },
 
   { "does not call a key permanent if an old node omits its remaining time", python = [=[

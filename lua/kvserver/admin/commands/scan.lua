@@ -14,7 +14,7 @@ local texts = require "kvserver.base.texts"
 local M = {}
 
 local PAGE_KEYS <const> = 10000
-local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (kvctl ls --no-snapshot, or snapshot = false in kv.scan)"
+local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (ls --no-snapshot; kv.scan: snapshot = false)"
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
   .. "keys cannot be listed at one log index; try again, raise --watch-history-bytes, or " .. WITHOUT_SNAPSHOT
 local NO_REMAINING <const> = "unsupported: this node cannot give the remaining time of keys in a long list of one "
