@@ -62,7 +62,9 @@ describe("kvctl", function()
     local line <const> = "export --at " .. c:get("a").modified
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=8", { body = "2" }).status)
     local result <const> = run(line)
-    assert.same({ 0, '{"key":"a","value":"1"}\n', "" }, { result.code, result.stdout, result.stderr })
+    assert.same({ 0, '{"key":"a","value":"1"}\n' }, { result.code, result.stdout })
+    assert.matches("omits Consul's flags", result.stderr)
+    assert.equal("", run(line .. " --no-flags").stderr)
   end)
 
   it("exports a key of a backup with the whole TTL of its lease #long", function()

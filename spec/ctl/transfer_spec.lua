@@ -39,7 +39,7 @@ describe("the TTL in an export", function()
     w:use_token("reader", { a = "r" })
     task.sleep(500)
     for _ = 1, 2 do
-      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a", at = w:last_index() })
+      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a", at = w:last_index(), no_flags = true })
       assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a" })
       intercept(w, function(path, send) return send((path:gsub("&remaining=true", ""))) end)
     end
@@ -91,8 +91,7 @@ describe("the TTL in an export", function()
     assert.error_matches(function() w:export { prefix = "k4" } end, "which has no TTL; pass %-%-no%-ttl")
     assert.same({ "k4=1\n", {} }, { w:export { prefix = "k4", format = "env", no_ttl = true }, w.warnings })
     w:use_token("reader", { k = "r" })
-    w:export { prefix = "k1" }
-    assert.matches("^1 of the keys are exported as permanent", w.warnings[1])
+    assert.error_matches(function() w:export { prefix = "k1" } end, "may not see; .* pass %-%-no%-ttl")
   end)
 end)
 
@@ -154,7 +153,8 @@ describe("import and export", function()
     assert.equal(600000, w.node:http():lease(w.node:http():get("b").lease).ttl_ms)
     task.sleep(500)
     assert.matches("^key,value,flags,ttl_ms\na,1,7,\nb,2,,599%d%d%d\nc,3,,500\n$", w:export { format = "csv" })
-    assert.equal('{"key":"b","value":"2","ttl_ms":600000}\n', w:export { prefix = "b", at = w:last_index() })
+    assert.equal('{"key":"b","value":"2","ttl_ms":600000}\n',
+      w:export { prefix = "b", at = w:last_index(), no_flags = true })
     assert.error_matches(function() w:export { format = "consul" } end, '^"b": the key expires.* %-%-no%-ttl')
     assert.error_matches(function() w:export { format = "env", no_ttl = true } end, '^"a": .* %-%-no%-flags')
     assert.equal("a=1\nb=2\nc=3\n", w:export { format = "env", no_ttl = true, no_flags = true })

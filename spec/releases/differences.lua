@@ -14,6 +14,7 @@ return {
   ["src/manual/reference/older-releases.md has commands that make one cluster from a directory of format 1 #long"] =
     RESTORED_WITHOUT_JOIN,
   ["src/manual/reference/http.md:159"] = { entry = "Unknown names are rejected", error = "pretty=1&colour=red" },
+  ["src/manual/kvctl.md:203"] = { entry = "`kvctl export keys.jsonl` fails", error = "pass it with --prefix" },
   ["the transcripts of src/manual/scenarios.md show the actual output #long"] = {
     entry = "Reports have no duplicate fields", error = '{"attempts":[{"at":',
   },

@@ -70,7 +70,7 @@ return {
       more_flags = { saved.AT, saved.FROM },
       summary = "Prints keys and values, as they are at one moment",
       help = "kvctl import gives back the same bytes. The export fails if its format cannot express a key, a value, a "
-        .. "TTL or Consul's flags.",
+        .. "TTL or Consul's flags. With --at, a node knows no flags.",
       check = function(call)
         if call.given.format then return "-o: choose the format of an export with --format" end
         return common.check_prefix(call) or saved.check(call)

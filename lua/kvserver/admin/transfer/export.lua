@@ -84,17 +84,20 @@ local function write_keys(entries, out, options)
   return done.count
 end
 
--- Returns a function that gives the TTL of a key that a Consul session holds, and the set that gets the keys whose
--- sessions the node does not show. The sessions are read when the first such key appears.
+-- Returns a function that gives the TTL of a key that a Consul session holds. The sessions are read when the first such
+-- key appears.
 local function session_ttls(to)
-  local unknown <const>, sessions = {}, nil
+  local sessions
   return function(key, id)
     sessions = sessions or listing.sessions(to)
-    if not sessions[id] then unknown[key] = true end
-    if not (sessions[id] and sessions[id].deletes_keys) then return nil end
+    if not sessions[id] then
+      error(("%s: the key may end with a Consul session that has just ended, or that the token may not see; try again, "
+        .. "use a token that may write the key, or pass --no-ttl"):format(spelling.quote(key)), 0)
+    end
+    if not sessions[id].deletes_keys then return nil end
     return sessions[id].ttl_ms or error(("%s: the key ends with its Consul session, which has no TTL; pass --no-ttl to "
       .. "export it as a permanent key"):format(spelling.quote(key)), 0)
-  end, unknown
+  end
 end
 
 local function export_cluster(connection, path, options)
@@ -118,17 +121,16 @@ local function export_cluster(connection, path, options)
     if without_leases and index <= without_leases then can_expire = false end
   end
   local ended <const> = can_expire and listing.download_ttls(to, prefix, ttls, moment, options.at ~= nil) or 0
-  local session_ttl <const>, unknown <const> = session_ttls(to)
+  local session_ttl <const> = session_ttls(to)
   local count <const> = write_keys(function(on_block)
     return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
   end, out, options)
+  if options.at and count > 0 and not options.no_flags then
+    arguments.warn "an export with --at omits Consul's flags, because the history does not store them"
+  end
   if options.at and ended > 0 then
     arguments.warn(("%d of the keys got ttl_ms %d, because their leases have ended, so they expire right after an "
       .. "import; read a saved log with --from, which has their TTLs, or pass --no-ttl"):format(ended, TTL_MS_MIN))
-  end
-  if next(unknown) then
-    arguments.warn(("%d of the keys are exported as permanent, but can end with a Consul session that has just ended, "
-      .. "or that the token may not see; use a token that may write them"):format(#values.sorted_keys(unknown)))
   end
   out:publish(room)
   return count, index
