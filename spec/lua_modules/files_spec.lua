@@ -62,6 +62,39 @@ describe("files", function()
     assert.is_true(registered() - before < 10)
   end)
 
+  it("returns nil only for a missing file, and raises other errors with the path", function()
+    local dir <close> = directory.new()
+    dir:write("file", "x")
+    local loop <const> = dir.path .. "/loop"
+    assert(uv.fs_symlink("loop", loop))
+    for _, look in ipairs { files.stat, files.lstat, files.open } do
+      assert.is_nil(look(dir.path .. "/nowhere"))
+      assert.is_nil(look(dir.path .. "/file/below"))
+    end
+    for _, look in ipairs { files.stat, files.lstat, files.open, files.names, files.list } do
+      local ok <const>, why <const> = pcall(look, loop .. "/below")
+      assert.is_false(ok)
+      assert.matches("^/below: [Tt]oo many [%a ]+$", why:sub(#loop + 1))
+    end
+    assert.same({}, files.visible_names(loop))
+  end)
+
+  it("tells a read error from the end of a file", function()
+    local dir <close> = directory.new()
+    dir:write("file", "x")
+    local file <close>, unreadable <const> = files.open(dir.path .. "/file"), files.open(dir.path)
+    assert.equal("x", files.read(file, "file", 5))
+    assert.is_nil(files.read(file, "file", 5))
+    assert.same({ false, "folder: Is a directory" }, { pcall(files.read, unreadable, "folder", 5) })
+    unreadable:close()
+  end)
+
+  it("names the errors that libuv does not know", function()
+    assert.equal("disk quota exceeded", files.reason "Unknown system error -122: Unknown system error -122: a")
+    assert.equal("stale file handle", files.reason "Unknown system error -116: Unknown system error -116")
+    assert.equal("i/o error", files.reason "EIO: i/o error: a")
+  end)
+
   it("can also remove a single file", function()
     local dir <close> = directory.new()
     dir:write("file", "x")

@@ -1,7 +1,14 @@
---- Creates, lists and removes directories.
+--- Reads files, and creates, lists and removes directories.
+--
+--     local stream <close> = files.open(path)
+--     local head <const> = stream and files.read(stream, path, 16)
+--
+-- Lua and luv return nil both for an I/O error and for a missing file or the end of a file. These functions return nil
+-- only for the latter two, and raise an error as the string "PATH: reason".
 local arguments = require "kvserver.base.arguments"
 local environment = require "kvserver.environment"
 local mistake = require "kvserver.base.mistake"
+local program = require "kvserver.program"
 local uv = require "luv"
 
 local M = {}
@@ -9,6 +16,9 @@ local M = {}
 local MODE <const> = 493 -- rwxr-xr-x
 local ENTRIES_PER_READ <const> = 100
 local DEFAULT_TMPDIR <const> = "/tmp"
+local ENOENT <const>, ENOTDIR <const> = 2, 20
+-- luv returns the name of an error, and Lua its number.
+local IS_MISSING <const> = { ENOENT = true, ENOTDIR = true, [ENOENT] = true, [ENOTDIR] = true }
 
 --- The maximum length of the path of a Unix socket on Linux.
 M.SOCKET_PATH_BYTES_MAX = 107
@@ -28,7 +38,55 @@ end
 -- @tparam string why
 -- @treturn string
 function M.reason(why)
-  return why:match "^%u+: ([^:]+)" or why
+  local unknown <const> = why:match "^Unknown system error %-(%d+)" -- libuv does not know EDQUOT, ESTALE and others
+  if unknown then return (program.error_text(tonumber(unknown)):gsub("^%u%l", string.lower)) end
+  return why:match "^E[%u%d]+: ([^:]+)" or why
+end
+
+--- Returns the result of a call of luv or of Lua's io library, or raises its error.
+-- @tparam string path the name of the file in the message
+-- @param result
+-- @tparam ?string why
+-- @return the result, which may be nil if there is no error
+function M.check(path, result, why)
+  if result or not why then return result end
+  if why:sub(1, #path + 2) == path .. ": " then error(why, 0) end -- io.open names the path itself
+  error(("%s: %s"):format(path, M.reason(why)), 0)
+end
+
+local function unless_missing(path, result, why, code)
+  if IS_MISSING[code] then return nil end
+  return M.check(path, result, why)
+end
+
+--- Returns the attributes of a file, as uv.fs_stat does.
+-- @tparam string path
+-- @treturn ?table nil if the path does not exist
+function M.stat(path)
+  return unless_missing(path, uv.fs_stat(path))
+end
+
+--- Like M.stat, but does not follow a symbolic link.
+-- @tparam string path
+-- @treturn ?table
+function M.lstat(path)
+  return unless_missing(path, uv.fs_lstat(path))
+end
+
+--- Opens a file for reading.
+-- @tparam string path
+-- @treturn ?file nil if the path does not exist
+function M.open(path)
+  return unless_missing(path, io.open(path, "rb"))
+end
+
+--- Reads from a stream, as stream:read does.
+-- @tparam file stream
+-- @tparam string path the name of the file in an error message
+-- @tparam string|integer format
+-- @treturn ?string nil at the end of the file
+function M.read(stream, path, format)
+  return M.check(path, stream:read(format))
 end
 
 --- Creates a new directory in TMPDIR. Uses /tmp if TMPDIR is not set, and after a warning also if it is unusable.
@@ -58,14 +116,14 @@ end
 -- Returns the entries of a directory: {{name =, type =}, ...}; an empty list if the directory does not exist. Does not
 -- use uv.fs_scandir, which leaks an entry of the Lua registry in each call.
 local function entries_of(path)
-  local directory <const> = uv.fs_opendir(path, nil, ENTRIES_PER_READ)
+  local directory <const> = unless_missing(path, uv.fs_opendir(path, nil, ENTRIES_PER_READ))
   local all <const> = {}
   if not directory then return all end
+  local _ <close> = setmetatable({}, { __close = function() uv.fs_closedir(directory) end })
   repeat
-    local some <const> = uv.fs_readdir(directory)
+    local some <const> = M.check(path, uv.fs_readdir(directory))
     table.move(some or {}, 1, #(some or {}), #all + 1, all)
   until not some
-  uv.fs_closedir(directory)
   return all
 end
 
@@ -79,19 +137,31 @@ function M.names(path)
   return list
 end
 
+--- Like M.names, for a directory that may well be unreadable, such as that of another user's process in /proc.
+-- @tparam string path
+-- @treturn {string,...} sorted; empty after any error
+function M.visible_names(path)
+  local ok <const>, names <const> = pcall(M.names, path)
+  return ok and names or {}
+end
+
 --- Removes a file or link, or a directory with its contents. Does nothing if the path does not exist.
 -- @tparam string path
 -- @treturn ?boolean true, or nil and an error message
 function M.remove_tree(path)
-  local status <const> = uv.fs_lstat(path)
-  if not status then return true end
+  local status <const>, why <const>, code <const> = uv.fs_lstat(path)
+  if IS_MISSING[code] then return true end
+  if not status then return nil, why end
   if status.type ~= "directory" then return uv.fs_unlink(path) end
-  for _, name in ipairs(M.names(path)) do M.remove_tree(path .. "/" .. name) end
-  return uv.fs_rmdir(path)
+  for _, name in ipairs(M.visible_names(path)) do M.remove_tree(path .. "/" .. name) end
+  return uv.fs_rmdir(path) -- fails if anything has stayed
 end
 
 local function add_files(path, prefix, list)
   for _, entry in ipairs(entries_of(path)) do
+    if (entry.type or "unknown") == "unknown" then -- some file systems do not tell the type in a listing
+      entry.type = (M.lstat(path .. "/" .. entry.name) or {}).type
+    end
     if entry.type == "directory" then
       add_files(path .. "/" .. entry.name, prefix .. entry.name .. "/", list)
     elseif entry.type == "file" then
@@ -116,7 +186,7 @@ end
 function M.tree_bytes(path)
   local bytes = 0
   for _, name in ipairs(M.list(path)) do
-    local about <const> = uv.fs_lstat(path .. "/" .. name) -- the file may have been removed since it was listed
+    local about <const> = M.lstat(path .. "/" .. name) -- the file may have been removed since it was listed
     bytes = bytes + (about and about.size or 0)
   end
   return bytes

@@ -30,9 +30,10 @@ end
 -- Returns the data directories that nodes have open: `name`, and a `path` that is also valid outside a container.
 local function find_directories()
   local found <const>, own <const> = {}, command_of "self"
-  for _, pid in ipairs(files.names "/proc") do
+  for _, pid in ipairs(files.visible_names "/proc") do
     local command <const>, paths <const> = pid:find "^%d" and command_of(pid) or "", {}
-    for _, fd in ipairs((command == own or command:find "kvserver") and files.names("/proc/" .. pid .. "/fd") or {}) do
+    local is_kvserver <const> = command == own or command:find "kvserver"
+    for _, fd in ipairs(is_kvserver and files.visible_names("/proc/" .. pid .. "/fd") or {}) do
       local path <const> = ("/proc/%s/fd/%s"):format(pid, fd)
       paths[uv.fs_readlink(path) or ""] = path
     end

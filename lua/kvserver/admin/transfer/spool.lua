@@ -106,7 +106,7 @@ local function remove_if_abandoned(path)
 end
 
 local function remove_leftovers(directory)
-  for _, name in ipairs(files.names(directory)) do
+  for _, name in ipairs(files.visible_names(directory)) do
     if name:sub(1, #M.UNFINISHED) == M.UNFINISHED then remove_if_abandoned(directory .. "/" .. name) end
   end
 end

@@ -141,10 +141,10 @@ end
 -- Returns the inodes of all open sockets of kvserver processes that this user can inspect.
 local function inodes_of_program()
   local inodes <const> = {}
-  for _, pid in ipairs(files.names "/proc") do
+  for _, pid in ipairs(files.visible_names "/proc") do
     local comm <close> = pid:find "^%d" and io.open(("/proc/%s/comm"):format(pid)) or nil
     if comm and comm:read "l" == PROGRAM then
-      for _, fd in ipairs(files.names(("/proc/%s/fd"):format(pid))) do
+      for _, fd in ipairs(files.visible_names(("/proc/%s/fd"):format(pid))) do
         local link <const> = uv.fs_readlink(("/proc/%s/fd/%s"):format(pid, fd))
         local inode <const> = link and link:match "^socket:%[(%d+)%]$"
         if inode then inodes[inode] = true end

@@ -8,6 +8,7 @@
 char **lua_program_push_arguments(lua_State *L, int table);
 
 /* Each adds the functions of its file to the table at the top of the stack. */
+void lua_program_add_files(lua_State *L);
 void lua_program_add_memory(lua_State *L);
 void lua_program_add_names(lua_State *L);
 void lua_program_add_power(lua_State *L);
