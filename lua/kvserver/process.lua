@@ -155,7 +155,8 @@ end
 -- @treturn boolean false if the process has not got the signal
 function M.pause(pid)
   if not uv.kill(pid, "sigstop") then return false end
-  for _, thread in ipairs(files.visible_names(("/proc/%d/task"):format(pid))) do program.stop_thread(pid, tonumber(thread)) end
+  local threads <const> = files.visible_names(("/proc/%d/task"):format(pid))
+  for _, thread in ipairs(threads) do program.stop_thread(pid, tonumber(thread)) end
   return true
 end
 

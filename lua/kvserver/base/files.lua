@@ -31,7 +31,7 @@ local reported_tmpdir -- the unusable TMPDIR that the user already knows about
 function M.make_directory(path)
   local made, why, code = uv.fs_mkdir(path, MODE)
   if made or code == "EEXIST" then return true end
-  return nil, why
+  return nil, code:find "^E%u" and why or ("%s: %s"):format(M.reason(why), path)
 end
 
 --- Returns the cause in an error message of luv, without its code and its path.
@@ -87,6 +87,26 @@ end
 -- @treturn ?string nil at the end of the file
 function M.read(stream, path, format)
   return M.check(path, stream:read(format))
+end
+
+--- Moves the position of a stream, as stream:seek does.
+-- @tparam file stream
+-- @tparam string path the name of the file in an error message
+-- @tparam[opt] string whence
+-- @tparam[opt] integer offset
+-- @treturn integer the new position
+function M.seek(stream, path, whence, offset)
+  return M.check(path, stream:seek(whence, offset))
+end
+
+--- Writes a file, and closes it. Some file systems report a failed write only at the close.
+-- @tparam string path
+-- @tparam string text
+-- @tparam[opt="wb"] string mode as for io.open
+function M.write(path, text, mode)
+  local file <close> = M.check(path, io.open(path, mode or "wb"))
+  M.check(path, file:write(text))
+  M.check(path, file:close())
 end
 
 --- Creates a new directory in TMPDIR. Uses /tmp if TMPDIR is not set, and after a warning also if it is unusable.

@@ -3,20 +3,22 @@
 --     local report = assert(require("kvserver.node.backup").look("kv.backup"))
 --     print(report.ok, report.index, report.keys)
 local datadir = require "kvserver.datadir"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local uv = require "luv"
 
 local M = {}
 
---- Checks a backup, which can be compressed with gzip.
+--- Checks a backup, which can be compressed with gzip. Raises an I/O error.
 -- @tparam string path a file or a pipe; "-" is standard input
--- @treturn ?table the report, as --json prints it; nil if the file cannot be read
+-- @treturn ?table the report, as --json prints it; nil if the file is missing, or of a newer version
 -- @treturn ?string the error message
 function M.look(path)
-  local found, _, message = datadir.check_backup(path)
+  local found, status, message = datadir.check_backup(path)
+  if status == "io" then error(("%s: %s"):format(path, message), 0) end
   if not found then return nil, ("%s: %s"):format(path, message) end
-  local about <const> = path ~= "-" and uv.fs_stat(path)
-  if about and about.type == "file" then path = uv.fs_realpath(path) or path end
+  local about <const> = path ~= "-" and files.stat(path)
+  if about and about.type == "file" then path = files.check(path, uv.fs_realpath(path)) end
   local members
   if found.members then members = json.array(found.members) end
   return {

@@ -332,6 +332,7 @@ end
 function M.run(list)
   arguments.program = "kvctl"
   program.outlive_terminal(false)
+  program.require_output "kvctl"
   local call <const>, usage, name = M.read(list)
   if not call then exit(usage_error(usage, name)) end
   if call.text then return sessions.write(io.stdout, call.text) end

@@ -8,16 +8,15 @@ local backup = require "kvserver.node.backup"
 local datadir = require "kvserver.datadir"
 local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local task = require "kvserver.task"
-local uv = require "luv"
 
 local M = {}
 
 local FORMAT_VERSION <const> = 2
 local FORMAT_BYTES_MAX <const> = 65536
 local RECORDS_SHOWN <const> = 100 -- without --records, only this many of the newest log records are shown
-local ENOENT <const> = 2
 local TRIES <const> = 5 -- maximum number of attempts, because a running node can change the files while they are read
 local RETRY_MS <const> = 20
 local ADVICE <const> = datadir.ADVICE
@@ -30,19 +29,15 @@ local OURS <const> = {
 local function list() return json.array {} end
 
 local function read_file(path, name, bytes_max)
-  local file <close>, _, code = io.open(path .. "/" .. name, "rb")
-  if not file then return nil, ("%s: %s"):format(name, code == ENOENT and "missing" or "the file cannot be opened") end
-  local text, why = file:read(bytes_max)
-  if why then return nil, ("%s: the file cannot be read: %s"):format(name, why) end
-  return text or "" -- `read` returns nil for an empty file
+  local file <close> = files.open(path .. "/" .. name)
+  if not file then return nil, name .. ": missing" end
+  return files.read(file, path .. "/" .. name, bytes_max) or "" -- nil for an empty file
 end
 
-local function names_in(path)
-  local names, entries, why = {}, uv.fs_scandir(path)
-  if not entries then return nil, why end
-  for name in uv.fs_scandir_next, entries do names[#names + 1] = name end
-  table.sort(names)
-  return names
+-- Returns the results of a function of kvserver.datadir. Raises an I/O error, because it says nothing about the data.
+local function unless_io_error(path, result, status, message)
+  if not result and status == "io" then error(("%s: %s"):format(path, message), 0) end
+  return result, status, message
 end
 
 -- ---- the process that uses the directory ----
@@ -50,7 +45,7 @@ end
 -- Returns the id of the process that uses the directory, or nil. Reads /proc/locks instead of trying to take the lock.
 -- Taking the lock could prevent a node from starting at the same moment.
 local function holder(path)
-  local about <const> = uv.fs_stat(path .. "/LOCK")
+  local about <const> = files.stat(path .. "/LOCK")
   local pid <const> = about and (read_file(path, "LOCK", 16) or ""):match("^%d+")
   local locks <close> = about and io.open("/proc/locks")
   if not pid or not locks then return nil end
@@ -73,7 +68,7 @@ local function is_list_of_ids(peers)
   return true
 end
 
---- Reads the file FORMAT of a data directory.
+--- Reads the file FORMAT of a data directory. Raises an I/O error.
 -- @tparam string path the directory
 -- @treturn ?table the fields of the file; or nil and an error message. Format 1 has `peers` instead of `number` and
 -- `starts`
@@ -185,9 +180,9 @@ end
 -- Scans the log. Returns the report's field `log` and the collector. On failure, returns nil, a status and a message.
 local function scan(path, how)
   local seen = collector(how)
-  local found, status, message = datadir.scan_log(path, seen.visit)
+  local found, status, message = unless_io_error(path, datadir.scan_log(path, seen.visit))
   if not found then
-    if status ~= "not_found" or names_in(path .. "/wal") then return nil, status, message end
+    if status ~= "not_found" or files.stat(path .. "/wal") then return nil, status, message end
     found = { verdict = "empty", spares = {}, fillings = {} }
   end
   local log = {
@@ -218,7 +213,7 @@ end
 -- ---- snapshots ----
 
 local function look_at_snapshot(path, file, index, term)
-  local found, status, message = datadir.check_snapshot(path, file)
+  local found, status, message = unless_io_error(path, datadir.check_snapshot(path, file))
   if not found then return nil, status, message end
   local reason = found.what
   if not reason and found.index ~= index then
@@ -236,7 +231,7 @@ end
 --   - whether a snapshot file disappeared before it could be read
 local function look_at_snapshots(path)
   local found, problems, gone = list(), {}, false
-  for _, name in ipairs(names_in(path .. "/snap") or {}) do
+  for _, name in ipairs(files.names(path .. "/snap")) do
     local kind, index, term = datadir.parse_snapshot_name(name)
     local file <const> = "snap/" .. name
     if kind == "foreign" then
@@ -308,15 +303,15 @@ local function others_of(names)
   return others
 end
 
---- Inspects a data directory.
+--- Inspects a data directory. Raises an I/O error.
 -- @tparam string path
 -- @tparam[opt] table options `records` (true: keeps all records), `show` (a function that converts each kept record)
--- @treturn ?table the report, as --json prints it; nil if the directory cannot be opened
+-- @treturn ?table the report, as --json prints it; nil if the directory does not exist
 -- @return the list of records, or an error message
 function M.look(path, options)
   options = options or {}
-  local names, why = names_in(path)
-  if not names then return nil, ("%s: the directory cannot be opened: %s"):format(path, why) end
+  if not files.stat(path .. "/.") then return nil, path .. ": the directory cannot be opened: it does not exist" end
+  local names <const> = files.names(path)
   local problems = list()
   local report = { data = path, in_use_by = holder(path), problems = problems, others = others_of(names) }
   local format, wrong = M.read_format(path)
@@ -334,7 +329,7 @@ function M.look(path, options)
   report.empty = not format and #report.log.segments == 0 and #found == 0 and #report.others == 0
   if not format and not report.empty then table.insert(problems, 1, wrong) end
   if format and format.format == FORMAT_VERSION then
-    local is_intact <const>, _, damage = datadir.check_format(path)
+    local is_intact <const>, _, damage = unless_io_error(path, datadir.check_format(path))
     if not is_intact then problems[#problems + 1] = damage end
   end
   report.ok = #problems == 0
@@ -491,19 +486,13 @@ end
 
 local function inspect_saved_log(given)
   local saved_report <const> = require "kvserver.admin.saved_log.report"
-  local ok <const>, report <const> = pcall(saved_report.look, given.inspect)
-  if not ok then
-    diagnostics.error("kvserver: " .. report)
-    os.exit(EXIT.REFUSED, true)
-  end
+  local report <const> = saved_report.look(given.inspect)
   io.stdout:write(given.json and json.encode(report) .. "\n" or saved_report.text(report))
   if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
---- Prints the report. Ends the program with an error code if there is a problem.
--- @tparam table given the options: `inspect` (a data directory, a backup or a saved log), `json`, `records`
-function M.run(given)
-  local about <const> = uv.fs_stat(given.inspect)
+local function inspect(given)
+  local about <const> = files.stat(given.inspect)
   if given.inspect == "-" or about and about.type ~= "directory" then return inspect_backup(given) end
   if require("kvserver.admin.saved_log.catalog").folders(given.inspect)[1] then return inspect_saved_log(given) end
   -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.
@@ -515,6 +504,15 @@ function M.run(given)
   end
   io.stdout:write(given.json and json_text(report, records) or report_text(report, records))
   if not report.ok then os.exit(EXIT.REFUSED, true) end
+end
+
+--- Prints the report. Ends the program with an error code if there is a problem, or an I/O error.
+-- @tparam table given the options: `inspect` (a data directory, a backup or a saved log), `json`, `records`
+function M.run(given)
+  local ok <const>, why <const> = pcall(inspect, given)
+  if ok then return end
+  diagnostics.error("kvserver: " .. tostring(why))
+  os.exit(EXIT.FAILED, true)
 end
 
 return M

@@ -42,7 +42,7 @@ local function write_file(path, text, mode)
   end
   local done = synced
   if done then done, why = uv.fs_rename(temporary, path) end
-  if not done then fail(("cannot write %s: %s"):format(path, why or "the disk is full")) end
+  if not done then fail(("cannot write %s: %s"):format(path, why and files.reason(why) or "the disk is full")) end
   program.remove_at_end(temporary, false)
 end
 
@@ -66,11 +66,12 @@ end
 local function lock_directory(directory)
   local path <const> = directory .. "/.kvserver-pki.lock"
   local function may_run()
-    if (uv.fs_lstat(path) or { type = "file" }).type ~= "file" then fail(path .. ": expected a regular file") end
+    if (files.lstat(path) or { type = "file" }).type ~= "file" then fail(path .. ": expected a regular file") end
     local fd <const> = uv.fs_open(path, "a", SECRET)
     if not fd then return true end
     -- The previous run may have removed the file since it was opened.
-    if program.lock_file(fd) == false or uv.fs_fstat(fd).ino ~= (uv.fs_lstat(path) or {}).ino then
+    local inode <const> = files.check(path, uv.fs_fstat(fd)).ino
+    if program.lock_file(fd) == false or inode ~= (files.lstat(path) or {}).ino then
       uv.fs_close(fd)
       return false
     end
@@ -90,7 +91,7 @@ local function authority_in(stem, create)
   local pending_path <const> = cert_path .. ".pending"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
   for _, path in ipairs { cert_path, key_path, pending_path } do
-    local owner <const> = (uv.fs_stat(path) or {}).uid
+    local owner <const> = (files.stat(path) or {}).uid
     if owner and owner ~= uv.getuid() and owner ~= 0 then
       fail(("%s belongs to another user (uid %d), who could then make certificates; run the command as that "
         .. "user, or choose another directory"):format(path, owner))
@@ -108,7 +109,7 @@ local function authority_in(stem, create)
     write_file(key_path, authority.key, SECRET)
   end
   local renamed <const>, why = uv.fs_rename(pending_path, cert_path)
-  if not renamed then fail(("cannot write %s: %s"):format(cert_path, why)) end
+  if not renamed then fail(("cannot write %s: %s"):format(cert_path, files.reason(why))) end
   return authority, true
 end
 
@@ -165,7 +166,7 @@ local function read_members(arguments)
 end
 
 local function refuse_link(path)
-  if (uv.fs_lstat(path) or {}).type == "link" then fail(path .. ": expected a directory, found a symbolic link") end
+  if (files.lstat(path) or {}).type == "link" then fail(path .. ": expected a directory, found a symbolic link") end
 end
 
 local function write_certificate(own, made)
@@ -229,10 +230,13 @@ function M.run(directory, arguments)
     table.insert(name and clients or others, name or argument)
   end
   local members <const> = read_members(others)
-  make_directory(directory)
-  lock_directory(directory)
-  if #members > 0 then issue_members(directory, members) end
-  if #clients > 0 then issue_clients(directory, clients) end
+  local ok <const>, why <const> = pcall(function()
+    make_directory(directory)
+    lock_directory(directory)
+    if #members > 0 then issue_members(directory, members) end
+    if #clients > 0 then issue_clients(directory, clients) end
+  end)
+  if not ok then fail(tostring(why)) end
 end
 
 return M

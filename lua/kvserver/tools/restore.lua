@@ -3,6 +3,7 @@
 local config = require "kvserver.node.config"
 local datadir = require "kvserver.datadir"
 local EXIT = require "kvserver.base.exit_codes"
+local files = require "kvserver.base.files"
 local log = require "kvserver.log"
 local options = require "kvserver.node.options"
 local shell_word = require("kvserver.base.texts").shell_word
@@ -138,7 +139,7 @@ local function check_restore_options(complete)
 end
 
 local function warn_about_clock(source, report)
-  local about <const> = uv.fs_stat(source)
+  local about <const> = files.stat(source)
   if report.is_ahead or about and about.mtime.sec > os.time() + CLOCK_TOLERANCE_SECONDS then
     warn("%s is newer than the clock of this machine (%s). If this clock is behind, set it and restore again; "
       .. "otherwise indices and fencing tokens can go back", source, os.date "!%Y-%m-%d %H:%M UTC")
@@ -147,13 +148,19 @@ end
 
 -- The files of root's restore go to the owner of the directory or of its parent, if the system allows that.
 local function warn_about_owner(data)
-  local uid <const>, parent_uid <const> = uv.fs_stat(data).uid, (uv.fs_stat(data .. "/..") or {}).uid
   if uv.getuid() ~= 0 then return end
+  local uid <const>, parent_uid <const> = files.stat(data).uid, files.stat(data .. "/..").uid
   if uid ~= 0 then
     io.stdout:write(("The directory belongs to the user %d. Run the node as this owner.\n"):format(uid))
   elseif parent_uid ~= 0 then
     warn("%s belongs to root, unlike its parent; give it to the user of the node with chown -R", data)
   end
+end
+
+-- The directory is complete by now, so an I/O error in a further check is only a warning.
+local function try_check(check, ...)
+  local ok <const>, why <const> = pcall(check, ...)
+  if not ok then warn("cannot check the clock or the owner: %s", why) end
 end
 
 local function warn_about_others(complete)
@@ -186,10 +193,8 @@ end
 -- Returns the temporary backup for a saved log; nil if the source is to be read as it is.
 local function replay(complete, source, at)
   if not at and not require("kvserver.admin.saved_log.catalog").folders(source)[1] then return nil end
-  if uv.fs_lstat(complete.data .. "/FORMAT") then return nil end -- the target is refused, so a replay would be wasted
-  local ok <const>, result <const> = pcall(replay_to_file, source, at)
-  if not ok then fail(tostring(result), EXIT.REFUSED) end
-  return result
+  if files.lstat(complete.data .. "/FORMAT") then return nil end -- the target is refused, so a replay would be wasted
+  return replay_to_file(source, at)
 end
 
 --- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
@@ -204,7 +209,9 @@ function M.restore(complete, given)
     address = (address:find "^%[" and "[::1]:" or "127.0.0.1:") .. address:match "%d+$"
   end
   local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
-  local replayed <close> = replay(complete, source, given.at)
+  local ok <const>, result <const> = pcall(replay, complete, source, given.at)
+  if not ok then fail(tostring(result), EXIT.REFUSED) end
+  local replayed <close> = result
   local path <const> = replayed and "/dev/fd/" .. replayed.fd or source
   local report <const>, status, message = datadir.restore(node, path, nil, given.revisions, source)
   if not report then fail(message, REFUSED[status] and EXIT.REFUSED or EXIT.FAILED) end
@@ -215,9 +222,9 @@ digest of the keys %s
 
 ]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest),
     next_steps(complete))
-  warn_about_owner(complete.data)
+  try_check(warn_about_owner, complete.data)
   io.stdout:flush()
-  warn_about_clock(source, report)
+  try_check(warn_about_clock, source, report)
   warn_about_others(complete)
 end
 
@@ -241,7 +248,9 @@ end
 -- nothing in the directory, so the older version can still use it.
 -- @tparam table complete the configuration of the node
 function M.refuse_format_1(complete)
-  local format <const> = complete.data and require("kvserver.tools.inspect").read_format(complete.data)
+  if not complete.data then return end
+  local ok <const>, format <const> = pcall(require("kvserver.tools.inspect").read_format, complete.data)
+  if not ok then return end -- the node reports the I/O error when it opens the directory
   if not format or format.format ~= 1 then return end
   local stem = complete.data:gsub("/+$", "")
   if stem:find "^%.*$" or stem:find "/%.%.?$" then stem = assert(uv.fs_realpath(complete.data)) end

@@ -6,7 +6,6 @@ local failure = require "kvserver.world.failure"
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local real = require "kvserver.world.real"
-local uv = require "luv"
 local worlds = require "kvserver.world"
 
 local M = {}
@@ -62,10 +61,11 @@ end
 -- ---- log files ----
 
 local function read_log(self, id, from)
-  local file <close> = io.open(self.cluster:log_path(id), "rb")
+  local path <const> = self.cluster:log_path(id)
+  local file <close> = files.open(path)
   if not file then return "" end
-  file:seek("set", from)
-  return file:read "a"
+  files.seek(file, path, "set", from)
+  return files.read(file, path, "a")
 end
 
 function World:log(id)
@@ -73,7 +73,7 @@ function World:log(id)
 end
 
 local function log_bytes(self, id)
-  local status <const> = uv.fs_stat(self.cluster:log_path(id))
+  local status <const> = files.stat(self.cluster:log_path(id))
   return status and status.size or 0
 end
 

@@ -37,8 +37,8 @@ end
 -- ---- the journal ----
 
 local function read_journal(path)
-  local file <close> = io.open(path, "rb")
-  local text <const> = file and file:read("a") or ""
+  local file <close> = files.open(path)
+  local text <const> = file and files.read(file, path, "a") or ""
   local records, at = {}, 1
   while at + 3 < #text and at + 3 + string.unpack("<I4", text, at) <= #text do
     local _, kind, inode, offset, size, size_before, name, other, bytes, next = string.unpack(FORMAT, text, at)
@@ -160,7 +160,7 @@ end
 -- ---- undoing name changes ----
 
 local function exists(path)
-  return uv.fs_lstat(path) ~= nil
+  return files.lstat(path) ~= nil
 end
 
 -- Functions that undo a name change. They do nothing if the node wrote the change to the journal, but ended before
@@ -168,7 +168,7 @@ end
 local undo_name = {}
 
 function undo_name.create(root, record)
-  uv.fs_unlink(root .. record.name)
+  assert(files.remove_tree(root .. record.name))
 end
 
 function undo_name.make(root, record)
@@ -227,7 +227,7 @@ local function open_files(kept)
   local opened = {}
   local function open(inode)
     if opened[inode] == nil then
-      local fd = uv.fs_open(kept(inode), "r+", MODE)
+      local fd = files.stat(kept(inode)) and assert(uv.fs_open(kept(inode), "r+", MODE))
       opened[inode] = fd and setmetatable({ fd = fd, kept = {}, kept_from = math.maxinteger, kept_end = 0 }, File)
     end
     return opened[inode]

@@ -8,11 +8,11 @@ local BITS <const> = 8
 
 -- Returns the size of a file, not counting the trailing zeros (preallocated space).
 local function used_bytes(file)
-  local size = file:seek "end"
+  local size = assert(file:seek "end")
   while size > 0 do
     local from <const> = math.max(0, size - BLOCK_BYTES)
-    file:seek("set", from)
-    local after <const> = file:read(size - from):match "^.*[^\0]()"
+    assert(file:seek("set", from))
+    local after <const> = assert(file:read(size - from)):match "^.*[^\0]()"
     if after then return from + after - 1 end
     size = from
   end
@@ -24,10 +24,11 @@ local function flip_bit(path, random)
   local used <const> = used_bytes(file)
   if used == 0 then return false end
   local offset <const>, bit <const> = random(used) - 1, random(BITS) - 1
-  file:seek("set", offset)
-  local byte <const> = file:read(1):byte()
-  file:seek("set", offset)
+  assert(file:seek("set", offset))
+  local byte <const> = assert(file:read(1)):byte()
+  assert(file:seek("set", offset))
   assert(file:write(string.char(byte ~ (1 << bit))))
+  assert(file:close())
   return true
 end
 

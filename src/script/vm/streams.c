@@ -3,9 +3,12 @@
 #include "base/check.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <lauxlib.h>
 #include <poll.h>
 #include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -14,6 +17,11 @@ static struct stream {
   const char *name; /* in the library `io` */
   FILE *file;       /* NULL until the first use */
 } streams[] = {{STDIN_FILENO, "stdin", NULL}, {STDOUT_FILENO, "stdout", NULL}, {STDERR_FILENO, "stderr", NULL}};
+
+enum { PROGRAM_CHARS = 16 };
+
+static char checked_program[PROGRAM_CHARS]; /* empty unless streams_finish checks standard output */
+static int print_errno;                     /* why `print` has failed; 0 if it has not */
 
 /* Call this after a read or write has failed. Returns whether it should be tried again. */
 static bool wait_until_ready(const struct stream *stream, short event) {
@@ -76,8 +84,30 @@ static int print_values(lua_State *L) {
     lua_pop(L, 1);
   }
   fputs("\n", out);
-  fflush(out);
+  if (fflush(out) != 0) print_errno = errno;
   return 0;
+}
+
+int streams_deliver(FILE *file) {
+  if (fflush(file) != 0) return errno;
+  if (fileno(file) < 0) return 0; /* a pipe or a socket */
+  const int copy = fcntl(fileno(file), F_DUPFD_CLOEXEC, 0);
+  return copy < 0 || close(copy) != 0 ? errno : 0;
+}
+
+void streams_require_output(const char *program) {
+  snprintf(checked_program, sizeof checked_program, "%s", program);
+}
+
+int streams_finish(int code) {
+  /* The reader of a pipe may leave early, as `head` does. */
+  if (code != EXIT_SUCCESS || checked_program[0] == '\0' || streams_get(STDOUT_FILENO) != stdout) return code;
+  int problem = streams_deliver(stdout);
+  if (problem == 0 && !ferror(stdout)) return code;
+  if (problem == 0) problem = print_errno;
+  fprintf(streams_get(STDERR_FILENO), "%s: the command is done, but its output is incomplete: %s\n", checked_program,
+          problem != 0 ? strerror(problem) : "a write has failed");
+  return EXIT_FAILURE;
 }
 
 void streams_install(lua_State *L) {

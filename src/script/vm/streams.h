@@ -12,5 +12,13 @@
 FILE *streams_get(int fd);
 /* Makes `print` and the library `io` use these streams. */
 void streams_install(lua_State *L);
+/* Makes streams_finish check standard output. `program` begins the error message; it is copied. */
+void streams_require_output(const char *program);
+/* Returns the exit code for a process that is about to end with `code`. After streams_require_output, success turns
+ * into failure, with a message, if a file has not taken all of standard output. */
+int streams_finish(int code);
+/* Flushes a stream, and asks its file system for the errors that it reports only at a close, as NFS does. This does not
+ * wait for a local disk. Returns 0 or an errno. */
+int streams_deliver(FILE *file);
 
 #endif

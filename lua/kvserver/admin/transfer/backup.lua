@@ -88,7 +88,7 @@ end
 
 -- Returns the path with a slash at its end if it means a directory, and creates this directory if it is missing.
 local function directory_of(path, keep)
-  local about <const> = path ~= "-" and uv.fs_stat(path)
+  local about <const> = path ~= "-" and files.stat(path)
   local is_directory <const> = about and about.type == "directory"
   if not is_directory and not keep and not path:find "/$" then return nil end
   if path == "-" or about and not is_directory then error(path .. ": expected a directory, because of keep", 0) end
@@ -155,8 +155,7 @@ end
 -- @tparam string path a directory; if it is missing, nothing is deleted
 -- @treturn table `deleted`, a list of paths
 function M.prune(node, path)
-  local about <const>, why <const>, code <const> = uv.fs_stat(path)
-  if not about and code ~= "ENOENT" then error(("%s: %s"):format(path, files.reason(why)), 0) end
+  local about <const> = files.stat(path)
   if about and about.type ~= "directory" then error(path .. ": expected a directory", 0) end
   return { deleted = json.array(about and rotation.prune(path:gsub("/+$", "") .. "/", space.new(node)) or {}) }
 end

@@ -258,8 +258,9 @@ end
 
 -- Returns an iterator over the items of one kind. `needed` is the set of their positions, or nil.
 local function items_of(plan, kind, needed)
-  local stream <const>, position = plan.items:rewind(), 0
-  local function next_line() return stream:read "l" end
+  plan.items:rewind()
+  local position = 0
+  local function next_line() return plan.items:read "l" end
   return function()
     for item in next_line do
       position = position + 1

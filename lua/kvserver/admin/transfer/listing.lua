@@ -186,10 +186,10 @@ end
 -- @tparam[opt] function session_ttl
 -- @treturn function
 function M.entries_with_ttls(file, ttls, on_block, session_ttl)
-  local next_entry <const>, stream <const> = M.entries(file, on_block, session_ttl), ttls:rewind()
+  local next_entry <const> = M.entries(file, on_block, session_ttl)
+  ttls:rewind()
   local function next_ttl()
-    local line <const>, why <const> = stream:read "l"
-    if why then error(("%s: %s"):format(ttls.name, why), 0) end
+    local line <const> = ttls:read "l"
     if not line then return nil end
     local ms <const>, key <const> = line:match "^(%d+) (.*)$"
     return types.base64_decode(key), math.tointeger(tonumber(ms))

@@ -33,14 +33,15 @@ end
 --- Returns the texts in their order. Call it after the last `push`.
 -- @treturn function an iterator
 function Queue:texts()
-  local stream <const>, at = self.file and self.file:rewind(), 0
+  if self.file then self.file:rewind() end
+  local at = 0
   return function()
     at = at + 1
     local size <const> = self.sizes_in_file[at - #self.in_memory]
     if not size then return self.in_memory[at] end
     if size == 0 then return "" end
-    local text <const>, why = stream:read(size)
-    if not text or #text < size then error(("%s: %s"):format(self.file.name, why or "the file is cut short"), 0) end
+    local text <const> = self.file:read(size)
+    if not text or #text < size then error(self.file.name .. ": the file is cut short", 0) end
     return text
   end
 end

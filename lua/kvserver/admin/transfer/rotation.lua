@@ -17,6 +17,7 @@ local M = {}
 local OWN_NAME <const> = "^kvserver%-%d+T%d+%.%d%d%dZ%-(%x+)%.backup$"
 local HEADER <const> = '^{"format":"kvserver%-snapshot","version":%d+,"last_index":(%d+)'
 local HEADER_BYTES <const> = 100
+local ENOENT <const>, EACCES <const> = 2, 13
 
 --- Returns an unused name with the current time.
 -- @tparam string directory with a slash at its end
@@ -27,14 +28,16 @@ function M.new_name(directory, cluster)
   for ms = seconds * 1000 + microseconds // 1000, math.maxinteger do
     local name <const> = ("kvserver-%s.%03dZ-%s.backup"):format(os.date("!%Y%m%dT%H%M%S", ms // 1000), ms % 1000,
       cluster)
-    if not uv.fs_lstat(directory .. name) then return name end
+    if not files.lstat(directory .. name) then return name end
   end
 end
 
--- Returns the log index of a backup; nil if its first line cannot be read.
+-- Returns the log index of a backup; nil if the file is gone, is damaged, or belongs to another user.
 local function index_of(path)
-  local file <close> = io.open(path, "rb")
-  return math.tointeger((file and file:read(HEADER_BYTES) or ""):match(HEADER))
+  local file <close>, why <const>, code <const> = io.open(path, "rb")
+  if code == ENOENT or code == EACCES then return nil end
+  files.check(path, file, why)
+  return math.tointeger((files.read(file, path, HEADER_BYTES) or ""):match(HEADER))
 end
 
 --- Returns the log index of a backup that has a name from M.new_name.
@@ -51,7 +54,7 @@ local function find_older(new, new_index, is_quiet)
   local older <const>, previous_index = {}, 0
   for _, name in ipairs(files.names(directory)) do
     local path <const> = directory .. name
-    local about <const> = path ~= new and name:match(OWN_NAME) == new_name:match(OWN_NAME) and uv.fs_lstat(path)
+    local about <const> = path ~= new and name:match(OWN_NAME) == new_name:match(OWN_NAME) and files.lstat(path)
     if about and about.type == "file" then
       local index <const> = index_of(path) or path < new and previous_index -- if unreadable, the name gives its place
       if index and index <= new_index then
@@ -94,7 +97,8 @@ local function delete_after(older, staying, new, deleted)
     else
       local ok <const>, why, code = uv.fs_unlink(path)
       if not ok and code ~= "ENOENT" then
-        error(("%s is %s, but an old one stays: %s"):format(new, uv.fs_lstat(new) and "written" or "due", why), 0)
+        error(("%s is %s, but an old one stays: %s: %s"):format(new, files.lstat(new) and "written" or "due", path,
+          files.reason(why)), 0)
       end
       deleted[#deleted + 1] = path
       if path > earliest_kept then
@@ -124,7 +128,8 @@ end
 -- @param room see kvserver.admin.transfer.space
 -- @tparam {string,...} deleted the function appends the deleted paths
 function M.delete_old(new, index, keep, room, deleted)
-  local older <const> = find_older(new, index)
+  local ok <const>, older <const> = pcall(find_older, new, index)
+  if not ok then error(("%s is written, but the old ones stay: %s"):format(new, older), 0) end
   delete_after(older, count_staying(older, keep - 1, new, room, false), new, deleted)
 end
 

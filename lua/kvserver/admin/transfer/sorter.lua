@@ -7,6 +7,7 @@
 --
 -- `add` only appends to a temporary file, because many imports need no sorting. `each` cuts this file into runs that
 -- fit into memory, sorts each run into a second file, and merges the runs.
+local files = require "kvserver.base.files"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 
@@ -42,14 +43,14 @@ function Sorter:add(text)
 end
 
 -- Returns an iterator over the strings between two offsets of a file.
-local function read_run(stream, offset, stop)
+local function read_run(file, offset, stop)
   local chunk, at = "", 1
   return function()
     while at + 3 > #chunk or at + 3 + unpack("<I4", chunk, at) > #chunk do
       if offset == stop then return nil end
       task.yield()
-      assert(stream:seek("set", offset))
-      local more <const> = assert(stream:read(math.min(math.max(CHUNK_BYTES, #chunk - at), stop - offset)))
+      files.seek(file.stream, file.name, "set", offset)
+      local more <const> = assert(file:read(math.min(math.max(CHUNK_BYTES, #chunk - at), stop - offset)))
       chunk, at, offset = chunk:sub(at) .. more, 1, offset + #more
     end
     local text <const>, following <const> = unpack("<s4", chunk, at)
@@ -59,11 +60,11 @@ local function read_run(stream, offset, stop)
 end
 
 -- Returns an iterator that merges the runs from `first` to `last`.
-local function merge(stream, starts, first, last)
-  if first == last then return read_run(stream, starts[first], starts[first + 1]) end
+local function merge(file, starts, first, last)
+  if first == last then return read_run(file, starts[first], starts[first + 1]) end
   local middle <const> = (first + last) // 2
-  local next_left <const>, next_right <const> = merge(stream, starts, first, middle),
-    merge(stream, starts, middle + 1, last)
+  local next_left <const>, next_right <const> = merge(file, starts, first, middle),
+    merge(file, starts, middle + 1, last)
   local left, right = next_left(), next_right()
   return function()
     local least <const> = left and (not right or left <= right) and left or right
@@ -75,11 +76,12 @@ end
 --- Returns an iterator over the sorted strings. Call this function only once, after the last `add`.
 -- @treturn function
 function Sorter:each()
-  local starts <const>, stream <const> = self.starts, self.added:rewind()
+  local starts <const> = self.starts
+  self.added:rewind()
   starts[#starts + 1], self.sorted = self.bytes, spool.open()
   for run = 1, #starts - 1 do
     local list <const>, count = {}, 0
-    for text in read_run(stream, starts[run], starts[run + 1]) do
+    for text in read_run(self.added, starts[run], starts[run + 1]) do
       count = count + 1
       list[count] = text
     end
@@ -87,7 +89,8 @@ function Sorter:each()
     for i = 1, count do list[i] = pack("<s4", list[i]) end
     self.sorted:write(table.concat(list))
   end
-  return merge(self.sorted:rewind(), starts, 1, #starts - 1)
+  self.sorted:rewind()
+  return merge(self.sorted, starts, 1, #starts - 1)
 end
 
 return M

@@ -5,12 +5,12 @@
 --
 -- The content of a pipe is copied to a temporary file first. Errors are raised as strings.
 local arguments = require "kvserver.base.arguments"
+local files = require "kvserver.base.files"
 local progress = require "kvserver.base.progress"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
-local uv = require "luv"
 
 local M = {}
 
@@ -35,7 +35,7 @@ Source.__index = Source
 --   has named; `ignores_ttl`, which accepts keys with leases; and `prunes`, if the import removes other keys
 function M.of(stream, name)
   local self <const> = setmetatable({ stream = stream, name = name, start = 0, noted = {} }, Source)
-  self.bytes = stream:seek "end"
+  self.bytes = files.seek(stream, name, "end")
   self:rewind()
   self.head = self:block() or ""
   if self.head:sub(1, #BYTE_ORDER_MARK) == BYTE_ORDER_MARK then self.start = #BYTE_ORDER_MARK end
@@ -50,8 +50,7 @@ end
 local function copy(stream, name, file)
   local line <close> = progress.open()
   for blocks = 1, math.maxinteger do
-    local block <const>, why = stream:read(spool.BLOCK_BYTES)
-    if why then error(("%s: %s"):format(name, why), 0) end
+    local block <const> = files.read(stream, name, spool.BLOCK_BYTES)
     if not block then return file:rewind() end
     file:write(block)
     line:show("read %.1f MB", blocks * spool.BLOCK_BYTES / 1e6)
@@ -66,7 +65,7 @@ function M.open(path)
   if path ~= "-" then stream, why = io.open(path, "rb") end
   if not stream then error(why, 0) end
   local owned = stream
-  if path == "-" or (uv.fs_stat(path) or {}).type ~= "file" then
+  if path == "-" or (files.stat(path) or {}).type ~= "file" then
     local _ <close> = path ~= "-" and stream or nil
     owned = spool.open()
     stream = copy(stream, name, owned)
@@ -82,7 +81,7 @@ end
 
 --- Continues at the beginning of the file.
 function Source:rewind()
-  self.stream:seek("set", self.start)
+  files.seek(self.stream, self.name, "set", self.start)
 end
 
 --- Reads the next bytes. Lets other tasks run, and tells the field `on_block`, if it is set, how far the file is read.
@@ -90,9 +89,8 @@ end
 -- @treturn ?string nil at the end of the file
 function Source:block(bytes)
   task.yield()
-  local block <const>, why = self.stream:read(math.max(bytes or 0, spool.BLOCK_BYTES))
-  if why then error(("%s: %s"):format(self.name, why), 0) end
-  if block and self.on_block then self.on_block(self.stream:seek() / self.bytes) end
+  local block <const> = files.read(self.stream, self.name, math.max(bytes or 0, spool.BLOCK_BYTES))
+  if block and self.on_block then self.on_block(files.seek(self.stream, self.name) / self.bytes) end
   return block
 end
 
@@ -168,7 +166,7 @@ end
 -- Reads a line that has begun `bytes` before the position of the file, and is longer than a block. Finds its end first,
 -- so that a file without line ends never fills the memory. Returns the line without its LF.
 local function read_long_line(self, number, bytes)
-  local start <const>, stop = self.stream:seek() - bytes, nil
+  local start <const>, stop = files.seek(self.stream, self.name) - bytes, nil
   while not stop do
     local block <const> = self:block()
     if not block then
@@ -180,9 +178,9 @@ local function read_long_line(self, number, bytes)
     if bytes > LINE_BYTES_MAX then self:fail(number, "the line is longer than any key with its value") end
   end
   collectgarbage() -- the previous line can be as long
-  self.stream:seek("set", start)
+  files.seek(self.stream, self.name, "set", start)
   local text <const> = self:block(bytes)
-  self.stream:seek("set", start + bytes + 1)
+  files.seek(self.stream, self.name, "set", start + bytes + 1)
   return text
 end
 

@@ -11,6 +11,7 @@
 -- The nodes are found in /proc, so only those are seen whose processes this user may inspect.
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
+local program = require "kvserver.program"
 local uv = require "luv"
 
 local M = {}
@@ -21,6 +22,7 @@ local MARGIN_SHARE <const> = 4 -- on a small disk, a margin is at most this shar
 local SMALL_SHARE <const> = 64 -- a file below this share of S makes no difference, even if the store is full
 local GROWTH_MAX <const> = 8 -- S is less than this multiple of a node's files
 local STEP_BYTES <const> = 1 << 22 -- the space is measured again after this much, because others write, too
+local ENOSYS <const> = 38
 
 local function command_of(pid)
   local file <close> = io.open(("/proc/%s/comm"):format(pid))
@@ -45,10 +47,20 @@ local function find_directories()
 end
 
 -- The subvolumes of btrfs have different device numbers, but report the same figures.
-local function share_space(a, b)
-  local one <const>, other <const> = uv.fs_statfs(a), uv.fs_statfs(b)
-  if not (one and other) or one.blocks == 0 or one.blocks ~= other.blocks then return false end
-  return one.bfree == other.bfree or (uv.fs_stat(a) or {}).dev == (uv.fs_stat(b) or {}).dev
+local function share_space(path, of_node)
+  local one <const>, why <const>, code <const> = program.disk_space(path)
+  if code == ENOSYS then return false end -- the file system has no figures
+  files.check(path, one, why)
+  local other <const> = program.disk_space(of_node) -- a failing disk elsewhere must not prevent a backup
+  if one.total_bytes == 0 or other and other.total_bytes ~= one.total_bytes then return false end
+  if other and other.free_bytes == one.free_bytes then return true end
+  return files.check(path, uv.fs_stat(path)).dev == (uv.fs_stat(of_node) or {}).dev
+end
+
+-- Returns the size of a node's log and snapshots, and the free space beside them.
+local function measure(directory)
+  local own <const> = files.tree_bytes(directory.path .. "/wal") + files.tree_bytes(directory.path .. "/snap")
+  return own, files.check(directory.name, program.disk_space(directory.path)).available_bytes
 end
 
 local Room = {}
@@ -73,10 +85,12 @@ end
 local function shortage(self, directories, level, other_bytes)
   local most, name = -math.huge, nil
   for _, directory in ipairs(directories) do
-    local own <const> = files.tree_bytes(directory.path .. "/wal") + files.tree_bytes(directory.path .. "/snap")
-    local disk <const> = uv.fs_statfs(directory.path)
-    if disk and own > 0 then -- otherwise the node has stopped
-      local bytes <const> = disk.bavail * disk.bsize + own
+    local ok <const>, own <const>, free <const> = pcall(measure, directory)
+    if not ok and uv.fs_readlink(directory.path) == directory.name then
+      error(("cannot tell how much space the node in %s needs: %s"):format(directory.name, own), 0)
+    end
+    if ok and own > 0 then -- otherwise the node has stopped
+      local bytes <const> = free + own
       local lack <const> = level.snapshots * math.min(self.data_bytes or own, GROWTH_MAX * own)
         + math.min(level.margin_bytes, (bytes + other_bytes) // MARGIN_SHARE) - bytes
       if lack > most then most, name = lack, directory.name end
@@ -116,8 +130,8 @@ end
 --- Makes the writes to a file raise an error before they take the space that a node needs.
 -- @param file a file or a stream of kvserver.admin.transfer.spool
 function Room:guard(file)
-  local path <const> = file.fd and "/proc/self/fd/" .. file.fd
-  local directories <const> = path and (uv.fs_stat(path) or {}).type == "file" and nodes_beside(self, path) or {}
+  if not file.fd or files.check(file.name, uv.fs_fstat(file.fd)).type ~= "file" then return end
+  local directories <const> = nodes_beside(self, "/proc/self/fd/" .. file.fd)
   if not directories[1] then return end
   learn_size(self, directories)
   local written, allowed = 0, 0

@@ -25,8 +25,7 @@ local STDOUT <const>, STDERR <const> = 1, 2
 local ABANDONED_SECONDS <const> = 24 * 3600 -- if its lock cannot be tried, an unfinished file of this age is a leftover
 
 local function check(self, result, why)
-  if not result then error(("%s: %s"):format(self.name, why), 0) end
-  return result
+  return files.check(self.name, result, why)
 end
 
 -- ---- streams ----
@@ -40,7 +39,7 @@ end
 -- @treturn boolean
 function M.is_stdout(path)
   if path == "-" or path == "/dev/stdout" then return true end
-  return is_same_file(uv.fs_stat(path), uv.fs_fstat(STDOUT)) and (uv.fs_lstat(path) or {}).type ~= "file"
+  return is_same_file(files.stat(path), uv.fs_fstat(STDOUT)) and (files.lstat(path) or {}).type ~= "file"
 end
 
 --- Returns whether standard error goes to the same place as standard output, as at a terminal and after `2>&1`.
@@ -53,8 +52,9 @@ end
 -- @tparam string path
 -- @treturn boolean
 function M.is_stream(path)
-  local about <const> = uv.fs_stat(path)
-  return M.is_stdout(path) or about ~= nil and about.type ~= "file" and about.type ~= "directory"
+  if M.is_stdout(path) then return true end
+  local about <const> = files.stat(path)
+  return about ~= nil and about.type ~= "file" and about.type ~= "directory"
 end
 
 local Stream = { is_stream = true }
@@ -69,7 +69,7 @@ function M.stream(target)
     local is_terminal <const> = uv.guess_handle(STDOUT) == "tty"
     return setmetatable({ name = "standard output", file = io.stdout, fd = STDOUT, is_terminal = is_terminal }, Stream)
   end
-  return setmetatable({ name = target, file = check({ name = target }, io.open(target, "wb")) }, Stream)
+  return setmetatable({ name = target, file = files.check(target, io.open(target, "wb")) }, Stream)
 end
 
 function Stream:write(text)
@@ -83,7 +83,7 @@ function Stream:clear()
 end
 
 function Stream:publish()
-  check(self, self.file:flush())
+  check(self, program.deliver(self.file))
 end
 
 function Stream:__close()
@@ -114,31 +114,47 @@ end
 local function create(directory, name, advice)
   local fd <const>, path = uv.fs_mkstemp(("%s/%s%s"):format(directory, M.UNFINISHED, ("X"):rep(6)))
   if not fd then
-    error(("%s: cannot create a file: %s%s"):format(directory, path:match "^%u+: ([^:]+)" or path, advice or ""), 0)
+    error(("%s: cannot create a file: %s%s"):format(directory, files.reason(path), advice or ""), 0)
   end
-  if program.lock_file(fd) == false or not uv.fs_lstat(path) then -- another process has taken it for a leftover
-    uv.fs_close(fd)
-    return create(directory, name, advice)
-  end
-  program.remove_at_end(path, true)
   local self <const> = setmetatable({ name = name, path = path, fd = fd }, File)
-  self.stream = check(self, io.open(path, "a+b")) -- appends, so that writes begin at the start again after `clear`
+  program.remove_at_end(path, true)
+  -- The stream shares the descriptor's lock, because SMB refuses all other access to a locked file. It appends, so that
+  -- writes begin at the start again after `clear`.
+  local stream <const>, why <const> = program.stream_of(fd, "a+b")
+  if not stream then self:__close() end
+  self.stream = check(self, stream, why)
   return self
 end
 
-local function remove_name(self)
-  uv.fs_unlink(self.path)
+local function forget_name(self)
   program.remove_at_end(self.path, false)
   self.path = nil
 end
 
+-- Starts over if another process has taken the new file for a leftover.
+local function create_locked(directory, name)
+  local self <const> = create(directory, name)
+  local is_ours <const> = program.lock_file(self.fd) ~= false
+  local ok <const>, about <const> = pcall(files.lstat, self.path)
+  if ok and about and is_ours then return self end
+  self:__close()
+  if not ok then error(about, 0) end
+  return create_locked(directory, name)
+end
+
 --- Creates a file in $TMPDIR. It has no name, so it also disappears if the process is killed.
--- @return the file, a `<close>` value with the fields `stream` (a Lua file) and `fd` (a descriptor of its own)
+-- @return the file, a `<close>` value with the fields `stream` (a Lua file) and `fd` (a descriptor that shares the
+-- position of the stream)
 function M.open()
   local directory <const> = environment.get "TMPDIR" or "/tmp"
   local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory),
     "; set TMPDIR to a writable directory")
-  remove_name(self)
+  local is_removed <const>, why <const>, code <const> = uv.fs_unlink(self.path)
+  if not is_removed and code ~= "ENOENT" then -- ENOENT: another process has taken it for a leftover
+    self:__close()
+    check(self, nil, why)
+  end
+  forget_name(self)
   return self
 end
 
@@ -151,12 +167,12 @@ function M.destination(target)
     self.target = target
     return self
   end
-  local about <const> = uv.fs_stat(target)
+  local about <const> = files.stat(target)
   if about and about.type == "directory" then error(target .. ": expected a file, got a directory", 0) end
-  target = about and uv.fs_realpath(target) or target -- a symbolic link stays a link
+  if about then target = files.check(target, uv.fs_realpath(target)) end -- a symbolic link stays a link
   local directory <const> = target:match "^(.*/)" or "."
   remove_leftovers(directory) -- first, because they can be the reason why the disk is full
-  local self <const> = create(directory, target)
+  local self <const> = create_locked(directory, target)
   self.target, self.directory = target, directory
   return self
 end
@@ -182,20 +198,27 @@ function File:rewind()
   return self.stream
 end
 
+--- Reads from the file, after `rewind`.
+-- @tparam string|integer format as for the method `read` of a Lua file
+-- @treturn ?string nil at the end of the file
+function File:read(format)
+  return files.read(self.stream, self.name, format)
+end
+
 --- Makes the entries of a directory durable.
 -- @tparam string path
 function M.sync_directory(path)
-  local about <const> = { name = path }
-  local fd <const> = check(about, uv.fs_open(path, "r", 0))
+  local fd <const> = files.check(path, uv.fs_open(path, "r", 0))
   local ok <const>, why = uv.fs_fsync(fd)
   uv.fs_close(fd)
-  check(about, ok, why)
+  files.check(path, ok, why)
 end
 
 local function copy_to_stream(self, room)
   local out <close> = M.stream(self.target)
   if room then room:guard(out) end
-  for block in self:rewind():lines(M.BLOCK_BYTES) do out:write(block) end
+  self:rewind()
+  for block in function() return self:read(M.BLOCK_BYTES) end do out:write(block) end
   out:publish()
 end
 
@@ -207,22 +230,28 @@ local function sync(self)
   check(self, not why, why)
 end
 
---- Replaces the target, atomically and durably. A target that is no regular file gets a copy of the content.
+--- Replaces the target, atomically and durably, and closes the file. A target that is no regular file gets a copy of
+-- the content.
 -- @param[opt] room guards this copy (see kvserver.admin.transfer.space)
 function File:publish(room)
   if not self.directory then return copy_to_stream(self, room) end
   self:rewind()
   sync(self)
   check(self, uv.fs_rename(self.path, self.target))
-  program.remove_at_end(self.path, false)
-  self.path = nil
+  forget_name(self)
+  self:__close() -- on SMB, the lock would keep readers out
   M.sync_directory(self.directory)
 end
 
 function File:__close()
-  self.stream:close()
-  if self.path then remove_name(self) end
+  if not self.fd then return end
+  if self.stream then self.stream:close() end
+  if self.path then
+    uv.fs_unlink(self.path)
+    forget_name(self)
+  end
   uv.fs_close(self.fd)
+  self.fd = nil
 end
 
 return M

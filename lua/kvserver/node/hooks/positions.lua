@@ -16,6 +16,7 @@
 --
 -- The id of a record depends on the `series`: the unbroken series of starts with --hooks (src/server/datadir.h). So a
 -- record of another directory or cluster, or from before a run without hooks, matches no hook.
+local files = require "kvserver.base.files"
 local uv = require "luv"
 
 local M = {}
@@ -59,7 +60,13 @@ function M.file(where)
       if code == "ENOENT" then return "" end
       if why then return nil, why end
     end
-    return uv.fs_read(fd, bytes, offset)
+    local text = ""
+    repeat -- a read that meets a bad sector returns the part before it, and only the next one fails
+      local more <const>, why <const> = uv.fs_read(fd, bytes - #text, offset + #text)
+      if not more then return nil, why end
+      text = text .. more
+    until more == "" or #text == bytes
+    return text
   end
 
   function file.write(offset, text)
@@ -171,7 +178,7 @@ local function load_records(self)
     if self.has_read_error then return nil end
     self.has_read_error = true
     self.failed(("cannot read the positions (%s); the hooks for changes wait until the file is readable. To continue "
-      .. "without it, delete it and send SIGHUP"):format(why))
+      .. "without it, delete it and send SIGHUP"):format(files.reason(why)))
     return nil
   end
   local saved <const>, is_damaged = decode(text)
@@ -232,7 +239,7 @@ local function note_write_error(self, why)
   if self.has_write_error then return end
   self.has_write_error = true
   self.failed(("cannot store the positions (%s); after a restart of the node, hooks can repeat calls, and new hooks "
-    .. "can miss changes"):format(why))
+    .. "can miss changes"):format(files.reason(why)))
 end
 
 -- ---- in the process of the hooks ----

@@ -47,7 +47,7 @@ local function run_child(args, stderr_path, keeps_errors)
   end })
   local _, code <const>, signal <const> = ended:wait()
   local file <close> = keeps_errors and assert(io.open(stderr_path)) or nil
-  local errors <const> = file and file:read "a" or ""
+  local errors <const> = file and files.read(file, stderr_path, "a") or ""
   io.stderr:write(errors)
   if code == 0 and signal == 0 then return nil end
   return (("the program ended with exit code %d, signal %d\n%s"):format(code, signal, errors):gsub("\n$", ""))

@@ -4,6 +4,7 @@
 --   step(n)     runs n events (default: 1) and prints them
 --   trace(n)    prints the last n events (default: 20)
 --   quit        ends the prompt and the scenario, as Ctrl-D does
+local files = require "kvserver.base.files"
 local locals = require "kvserver.base.inspect_code.locals"
 local mistake = require "kvserver.base.mistake"
 local script_file = require "kvserver.base.script_file"
@@ -49,7 +50,7 @@ local function environment(cluster)
   return setmetatable(env, { __index = _G })
 end
 
-local next_line <const> = script_file.input_lines(function() return io.stdin:read "l" end)
+local next_line <const> = script_file.input_lines(function() return files.read(io.stdin, "stdin", "l") end)
 
 local function read_statement(is_terminal)
   local text

@@ -62,18 +62,16 @@ function M.open(options, scenario, seed)
   local name <const> = ("%s%s-%s-%d"):format(file, slug(scenario.name), options.world, seed)
   local path <const> = options.report .. "/" .. name
   make_directory(options.report)
-  files.remove_tree(path)
+  local is_removed <const>, why <const> = files.remove_tree(path)
+  if not is_removed then mistake.raise(("cannot replace the report %s: %s"):format(path, files.reason(why))) end
   make_directory(path)
   link_latest(options.report, name)
   return setmetatable({ path = assert(uv.fs_realpath(path)) }, Folder)
 end
 
 local function write_file(path, text)
-  local file <close>, why = io.open(path, "w")
-  if not file then mistake.raise("cannot write a report: " .. why) end
-  local ok, problem = file:write(text)
-  if ok then ok, problem = file:flush() end
-  if not ok then mistake.raise(("cannot write a report: %s: %s"):format(path, problem)) end
+  local ok <const>, why <const> = pcall(files.write, path, text)
+  if not ok then mistake.raise("cannot write a report: " .. why) end
 end
 
 local function write_lines(path, lines)
@@ -172,7 +170,7 @@ function M.write(folder, result)
   write_file(folder.path .. "/report.html", page(recording))
   for _, id in ipairs(world:can "log" and world.ids or {}) do
     local path <const> = ("%s/%s.log"):format(folder.path, id)
-    if not uv.fs_stat(path) then write_file(path, world:log(id)) end -- a process may log directly to this file
+    if not files.stat(path) then write_file(path, world:log(id)) end -- a process may log directly to this file
   end
 end
 

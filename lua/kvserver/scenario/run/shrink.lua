@@ -54,10 +54,7 @@ end
 -- ---- the result ----
 
 local function write_file(path, text)
-  local handle <close>, why = io.open(path, "w")
-  local ok = handle ~= nil
-  if ok then ok, why = handle:write(text) end
-  if ok then ok, why = handle:flush() end
+  local ok <const>, why <const> = pcall(files.write, path, text)
   if not ok then mistake.raise(("cannot write %s: %s"):format(NAME, why)) end
 end
 
@@ -68,7 +65,7 @@ local function write_report(self, folder, command)
     { name = self.scenario.name, plan = self.search.best, replay = ("%s --seed %d"):format(command, seed) },
     RUN_TIMEOUT_MS)
   for _, name in ipairs(files.names(reports .. "/latest")) do
-    uv.fs_rename(reports .. "/latest/" .. name, folder .. "/" .. name)
+    files.check(folder, uv.fs_rename(reports .. "/latest/" .. name, folder .. "/" .. name))
   end
   files.remove_tree(reports)
 end

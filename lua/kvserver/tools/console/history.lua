@@ -6,6 +6,8 @@
 --
 -- Several consoles can run at the same time. As soon as an entry is typed, the console locks the file and appends the
 -- entry. In the file, `\n` stands for a newline inside an entry, and `\\` for a backslash.
+local arguments = require "kvserver.base.arguments"
+local files = require "kvserver.base.files"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -43,9 +45,14 @@ function M.may_store(text)
   return true
 end
 
-local function read_entries(fd)
-  local entries <const>, size <const> = {}, assert(uv.fs_fstat(fd)).size
-  local text <const> = size > 0 and uv.fs_read(fd, size, 0) or ""
+local function append(fd, path, text)
+  while text ~= "" do text = text:sub(files.check(path, uv.fs_write(fd, text, -1)) + 1) end
+  return true
+end
+
+local function read_entries(fd, path)
+  local stream <close> = files.check(path, program.stream_of(fd, "rb"))
+  local entries <const>, text <const> = {}, files.read(stream, path, "a")
   for line in text:gmatch "([^\n]+)\n" do
     entries[#entries + 1] = line:gsub("\\(.)", { ["\\"] = "\\", n = "\n" })
   end
@@ -56,24 +63,27 @@ local function lock(fd)
   return task.wait_until(function() return program.lock_file(fd) end, LOCK_MS)
 end
 
--- Opens and locks the file, and returns the result of f(fd). Returns nil if the file cannot be opened or locked. Also
--- sets the permissions of the file, so that only its owner can read it.
+-- Opens and locks the file, and returns the result of f(fd). Returns nil if the file cannot be opened or locked, and
+-- after a warning if an I/O error occurs. Also sets the permissions, so that only the owner can read the file.
 local function with_file(path, f)
   local fd <const> = path and uv.fs_open(path, "a+", MODE)
   if not fd then return nil end
   uv.fs_fchmod(fd, MODE)
-  local result <const> = lock(fd) and f(fd) or nil
-  uv.fs_close(fd)
-  return result
+  local ok, result = true, nil
+  if lock(fd) then ok, result = pcall(f, fd) end
+  local is_closed <const>, why <const> = uv.fs_close(fd)
+  if ok and is_closed then return result end
+  arguments.warn(("the history is not saved: %s"):format(ok and path .. ": " .. files.reason(why) or result))
+  return nil
 end
 
-local function trim(fd, entries)
+local function trim(fd, path, entries)
   if #entries <= M.ENTRIES_MAX + ENTRIES_SLACK then return entries end
   local kept <const> = table.move(entries, #entries - M.ENTRIES_MAX + 1, #entries, 1, {})
   local lines <const> = {}
   for i, text in ipairs(kept) do lines[i] = encode(text) .. "\n" end
-  uv.fs_ftruncate(fd, 0)
-  uv.fs_write(fd, table.concat(lines), -1)
+  files.check(path, uv.fs_ftruncate(fd, 0))
+  append(fd, path, table.concat(lines))
   return kept
 end
 
@@ -81,7 +91,7 @@ end
 -- @tparam ?string path
 -- @return the history, with the list `entries` (oldest first) and the method `add`
 function M.open(path)
-  local entries <const> = with_file(path, function(fd) return trim(fd, read_entries(fd)) end) or {}
+  local entries <const> = with_file(path, function(fd) return trim(fd, path, read_entries(fd, path)) end) or {}
   return setmetatable({ path = path, entries = entries, latest = entries[#entries] }, History)
 end
 
@@ -91,7 +101,7 @@ end
 function History:add(text)
   if text == self.latest or not M.may_store(text) then return false end
   self.latest = text
-  local written <const> = with_file(self.path, function(fd) return uv.fs_write(fd, encode(text) .. "\n", -1) end)
+  local written <const> = with_file(self.path, function(fd) return append(fd, self.path, encode(text) .. "\n") end)
   if not written then self.path = nil end
   return true
 end

@@ -1,7 +1,9 @@
-/* The functions of kvserver.program for files that neither Lua nor luv offers. kvserver.base.files uses them.
+/* The functions of kvserver.program for files that neither Lua nor luv offers.
  *
  *   error_text(errno)     -> the system's message for an error number
  *   stream_of(fd, mode)   -> a Lua file on a copy of the descriptor, which shares its lock; or nil, a message, errno
+ *   deliver(file)         -> true if the file system has accepted all writes (streams.h); or nil, a message, errno
+ *   require_output(name)  makes the program of this name fail at its end if its standard output is incomplete
  *   disk_space(path)      -> {total_bytes, free_bytes, available_bytes} of a file system; or nil, a message, errno */
 #include <errno.h>
 #include <fcntl.h>
@@ -14,6 +16,7 @@
 #include <unistd.h>
 
 #include "script/bindings/process/lua_program.h"
+#include "script/vm/streams.h"
 
 static int error_text(lua_State *L) {
   lua_pushstring(L, strerror((int)luaL_checkinteger(L, 1)));
@@ -43,6 +46,19 @@ static int stream_of(lua_State *L) {
   return 1;
 }
 
+static int deliver(lua_State *L) {
+  const luaL_Stream *stream = luaL_checkudata(L, 1, LUA_FILEHANDLE);
+  luaL_argcheck(L, stream->closef != NULL, 1, "expected an open file");
+  const int problem = streams_deliver(stream->f);
+  errno = problem;
+  return luaL_fileresult(L, problem == 0, NULL);
+}
+
+static int require_output(lua_State *L) {
+  streams_require_output(luaL_checkstring(L, 1));
+  return 0;
+}
+
 static void set_bytes(lua_State *L, const char *name, uint64_t bytes) {
   lua_pushinteger(L, (lua_Integer)bytes);
   lua_setfield(L, -2, name);
@@ -60,7 +76,8 @@ static int disk_space(lua_State *L) {
 }
 
 void lua_program_add_files(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"error_text", error_text}, {"stream_of", stream_of}, {"disk_space", disk_space}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"error_text", error_text}, {"stream_of", stream_of},
+                                       {"deliver", deliver},       {"require_output", require_output},
+                                       {"disk_space", disk_space}, {NULL, NULL}};
   luaL_setfuncs(L, functions, 0);
 }

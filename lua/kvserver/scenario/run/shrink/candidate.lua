@@ -5,6 +5,7 @@
 -- The child (kvserver.scenario.run.children) gets its request as JSON on stdin. It sends a message for each event, so
 -- that the parent also learns the faults of a run that ends with a crash of the program.
 local children = require "kvserver.scenario.run.children"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local plans = require "kvserver.scenario.verbs.plan"
 
@@ -41,7 +42,7 @@ end
 -- @tparam function run_once (scenario, options, seed, listener) -> result
 -- @treturn integer the exit code
 function M.work(list, options, run_once)
-  local request <const> = json.restore_bytes(json.decode(io.read "a"))
+  local request <const> = json.restore_bytes(json.decode(files.read(io.stdin, "stdin", "a")))
   local scenario <const> = find(list, request.name)
   local numbers <const>, faults_count, run = {}, 0, nil
   local function observe(event, value)
