@@ -10,6 +10,7 @@ local process = require "kvserver.process"
 local report = require "kvserver.admin.saved_log.report"
 local saved_log = require "spec.support.saved_log"
 local types = require "kvserver.types"
+local uv = require "luv"
 
 local RANGES <const>, GAP <const>, NEWEST <const> = { { 4, 8 }, { 10, 12 } }, 9, 12
 local refusal <const> = saved_log.refusal
@@ -164,6 +165,27 @@ describe("a saved log of version 1", function()
     end)
     assert.same({ [5] = true, [6] = true, [11] = true, [12] = true }, seen)
     assert.same({ { 4, record.after }, RANGES[2] }, ranges_of(check_readers "digest"))
+  end)
+
+  it("gives an error that is no damage if a file cannot be read or examined", function()
+    local function check_failure(name)
+      local ok <const>, why <const> = pcall(report.look, path)
+      assert.same({ false, "string" }, { ok, type(why) }, name)
+      assert.matches(name, why, 1, true)
+    end
+    for _, name in ipairs(dir:names(folder)) do
+      local file <const> = dir.path .. "/" .. folder .. name
+      if name:find "%.backup$" then
+        local _ <close> = saved_log.replace(uv, "fs_stat", function(stat, wanted)
+          if wanted == file then return nil, "EIO: i/o error", "EIO" end
+          return stat(wanted)
+        end)
+        check_failure(name)
+      end
+      assert(os.rename(file, dir.path .. "/intact") and uv.fs_mkdir(file, format.MODE)) -- each read fails
+      check_failure(name)
+      assert(os.remove(file) and os.rename(dir.path .. "/intact", file))
+    end
   end)
 
   it("is told from a newer version, which is no damage", function()

@@ -17,7 +17,7 @@ local M = {}
 
 local function has_backup(saved, is_wanted)
   for i = #saved.backups, 1, -1 do
-    if is_wanted(saved.backups[i]) and uv.fs_stat(saved.backups[i].path) then return true end
+    if is_wanted(saved.backups[i]) and files.stat(saved.backups[i].path) then return true end
   end
   return false
 end

@@ -21,7 +21,6 @@ local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local task = require "kvserver.task"
 local times = require "kvserver.base.times"
-local uv = require "luv"
 
 local M = {}
 
@@ -59,7 +58,7 @@ end
 -- @tparam string path
 -- @treturn boolean
 function M.is_data_directory(path)
-  return uv.fs_lstat(path .. "/FORMAT") ~= nil or uv.fs_lstat(path .. "/wal") ~= nil
+  return files.lstat(path .. "/FORMAT") ~= nil or files.lstat(path .. "/wal") ~= nil
 end
 
 --- Finds the folders with a saved log.
@@ -72,10 +71,7 @@ function M.folders(path)
   local found <const> = {}
   for _, name in ipairs(files.names(path)) do
     local folder <const> = path .. "/" .. name
-    -- A folder that cannot be read counts, so that its reader reports the cause.
-    if M.parse_folder_name(name) and (is_folder(folder) or not uv.fs_access(folder, "rx")) then
-      found[#found + 1] = folder
-    end
+    if M.parse_folder_name(name) and is_folder(folder) then found[#found + 1] = folder end
   end
   return found
 end
@@ -105,7 +101,7 @@ end
 
 local function read_end(folder)
   local path <const> = folder .. "/" .. format.END_NAME
-  if not uv.fs_lstat(path) then return nil, path .. ": the file is missing" end
+  if not files.lstat(path) then return nil, path .. ": the file is missing" end
   -- The writer overwrites the file in place, so one read can see a mix of two versions.
   local ending <const> = unless_damaged(format.read_end, path)
   if ending then return ending end
@@ -126,7 +122,7 @@ local function read_file(folder, sequence)
   local backup <const> = file.backup
   if backup then
     backup.path, backup.sequence = folder .. "/" .. backup.name, sequence
-    backup.exists = uv.fs_stat(backup.path) ~= nil
+    backup.exists = files.stat(backup.path) ~= nil
   end
   if sequence % HEADS_PER_TURN == 0 then task.yield() end
   return file
@@ -165,7 +161,7 @@ local function read_heads(self, ending, is_recent_only)
   self.last_sequence = math.max(last, ending and ending.sequence or 0)
   if ending and last > ending.sequence then
     local path <const> = self.path .. "/" .. format.log_name(last)
-    if (uv.fs_stat(path) or { size = 0 }).size <= format.HEAD_BYTES then
+    if (files.stat(path) or { size = 0 }).size <= format.HEAD_BYTES then
       self.unfinished, sequences[#sequences] = path, nil
     end
   end
@@ -239,8 +235,6 @@ local function find_runs(self)
 end
 
 local function read_once(path, is_recent_only)
-  local is_readable <const>, refusal <const> = uv.fs_access(path, "rx")
-  if not is_readable then error(("%s: %s"):format(path, refusal or "Permission denied"), 0) end
   local self <const> = { path = path, files = {}, backups = {}, runs = {}, problems = {} }
   local ending <const>, why <const> = read_end(path)
   local unreadable <const> = read_heads(self, ending, is_recent_only)
@@ -325,9 +319,7 @@ function M.choose(path)
       :format(path, table.concat(found, "\n")), 0)
   end
   if found[1] then return found[1] end
-  local about <const>, why <const> = uv.fs_stat(path)
-  if not about then error(("%s: %s"):format(path, files.reason(why)), 0) end
-  if not uv.fs_access(path, "r") then error(path .. ": permission denied", 0) end
+  if not files.stat(path) then error(path .. ": no such file or directory", 0) end
   error(path .. ": has no saved log; expected the directory of kvctl backup --follow", 0)
 end
 

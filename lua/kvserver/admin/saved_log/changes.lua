@@ -3,6 +3,7 @@
 --     changes.list({ from = "/var/backups/kvserver", prefix = "config/" }, function(page) print(#page) end)
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
+local files = require "kvserver.base.files"
 local replay = require "kvserver.admin.saved_log.replay"
 local replica = require "kvserver.replica"
 local spelling = require "kvserver.base.spelling"
@@ -34,7 +35,8 @@ function Pending:each(visit)
   for _, batch in ipairs(self.batches) do visit(batch[1], batch[2]) end
   if self.bytes <= MEMORY_BYTES then return end
   local stream <const> = self.file:rewind()
-  for head in stream:lines(BATCH:packsize()) do visit(head, stream:read((select(3, BATCH:unpack(head))))) end
+  local function read(bytes) return files.read(stream, self.file.name, bytes) end
+  for head in function() return read(BATCH:packsize()) end do visit(head, read((select(3, BATCH:unpack(head))))) end
 end
 
 function Pending:clear()

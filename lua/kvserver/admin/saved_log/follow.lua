@@ -41,7 +41,7 @@ local ROLLED_BACK <const> = {} -- the error that ends the log in a folder
 local function make_directory(path)
   local made <const>, why <const>, code <const> = uv.fs_mkdir(path, PRIVATE_DIRECTORY)
   if not made and code ~= "EEXIST" then error(("%s: %s"):format(path, files.reason(why)), 0) end
-  if (uv.fs_stat(path) or {}).type ~= "directory" then error(path .. ": --follow needs a directory", 0) end
+  if (files.stat(path) or {}).type ~= "directory" then error(path .. ": --follow needs a directory", 0) end
   if made then spool.sync_directory(path .. "/..") end
 end
 

@@ -11,7 +11,9 @@
 --                                            was current at some moment between the two
 --
 -- Readers raise a failure (kvserver.errors) of the kind "damaged" for wrong bytes, and "vanished" for a deleted file.
+-- They raise an I/O error as a string, because it says nothing about the bytes.
 local errors = require "kvserver.errors"
+local files = require "kvserver.base.files"
 local replica = require "kvserver.replica"
 local task = require "kvserver.task"
 local types = require "kvserver.types"
@@ -19,7 +21,6 @@ local types = require "kvserver.types"
 local M = {}
 
 local MAGIC <const>, VERSION <const> = "kvserver-log", 1
-local ENOENT <const> = 2
 local CHECKSUM <const> = "<i8"
 local CHECKSUM_BYTES <const> = CHECKSUM:packsize()
 local FINGERPRINTS_MAX <const> = 64
@@ -84,15 +85,14 @@ local function damaged(path, format, ...)
   error(errors.failure("damaged", path .. ": " .. format:format(...)))
 end
 
-local function read(stream, path, bytes, offset)
-  local text <const>, why <const> = stream:read(bytes)
-  if why then damaged(path, "cannot read at offset %d: %s", offset, why) end
-  if #(text or "") < bytes then damaged(path, "the file is cut; it ends at offset %d", stream:seek "end") end
+local function read(stream, path, bytes)
+  local text <const> = files.read(stream, path, bytes) or ""
+  if #text < bytes then damaged(path, "the file is cut; it ends at offset %d", files.check(path, stream:seek "end")) end
   return text
 end
 
 local function read_block(block, stream, path, offset)
-  local text <const> = read(stream, path, block.bytes, offset)
+  local text <const> = read(stream, path, block.bytes)
   if CHECKSUM:unpack(text, -CHECKSUM_BYTES) ~= types.hash(text:sub(1, -CHECKSUM_BYTES - 1)) then
     damaged(path, "the file is damaged at offset %d", offset)
   end
@@ -109,9 +109,7 @@ end
 -- @tparam string path
 -- @return a Lua file
 function M.open(path)
-  local stream <const>, why <const>, code <const> = io.open(path, "rb")
-  if code == ENOENT then error(errors.failure("vanished", path .. ": the file was deleted meanwhile")) end
-  return stream or error(why, 0)
+  return files.open(path) or error(errors.failure("vanished", path .. ": the file was deleted meanwhile"))
 end
 
 -- The prefix has its own checksum, so that a newer version cannot be mistaken for damage.
@@ -226,7 +224,7 @@ end
 -- @treturn function
 function M.records(file, stream, skips_entries)
   local offset, last = M.HEAD_BYTES, file.start.index
-  stream:seek("set", offset)
+  files.check(file.path, stream:seek("set", offset))
   return function()
     if last >= file.ending.index then return nil end
     local record <const> = read_block(RECORD, stream, file.path, offset)
@@ -234,9 +232,9 @@ function M.records(file, stream, skips_entries)
       damaged(file.path, "the record at offset %d does not follow index %d", offset, last)
     end
     if skips_entries then
-      stream:seek("cur", record.bytes)
+      files.check(file.path, stream:seek("cur", record.bytes))
     else
-      record.entries = read(stream, file.path, record.bytes, offset)
+      record.entries = read(stream, file.path, record.bytes)
       if types.hash(record.entries) ~= record.checksum then
         damaged(file.path, "the file is damaged at offset %d", offset)
       end

@@ -9,12 +9,12 @@
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
 local errors = require "kvserver.errors"
+local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local progress = require "kvserver.base.progress"
 local replica = require "kvserver.replica"
 local task = require "kvserver.task"
 local types = require "kvserver.types"
-local uv = require "luv"
 
 local M = {}
 
@@ -29,9 +29,10 @@ local TURN_BYTES <const>, RECORD_WORK_BYTES <const> = 1 << 20, 1 << 10 -- other 
 -- @tparam string path
 -- @param line a line of kvserver.base.progress
 function M.load(state, path, line)
-  if (uv.fs_stat(path) or { size = 0 }).size >= LARGE_BACKUP_BYTES then line:show_now("reading the backup") end
+  if (files.stat(path) or { size = 0 }).size >= LARGE_BACKUP_BYTES then line:show_now("reading the backup") end
   local ok <const>, status <const>, why <const> = state:load(path)
   if ok then return end
+  if status == "io" then error(("%s: %s"):format(path, why), 0) end
   local kinds <const> = { not_found = "vanished", unsupported = "unsupported" }
   error(errors.failure(kinds[status] or "damaged_backup", ("%s: %s"):format(path, why)))
 end
@@ -51,8 +52,8 @@ end
 local Window = {}
 Window.__index = Window
 
-local function open_window(files)
-  return setmetatable({ files = files, streams = {}, opened = 0 }, Window)
+local function open_window(needed)
+  return setmetatable({ files = needed, streams = {}, opened = 0 }, Window)
 end
 
 function Window:move_to(at)
@@ -119,20 +120,20 @@ end
 -- Replays `job.run` from `job.base` into `job.state`: up to `job.target`, whose state the replica then holds, or else
 -- to the end. Sets `job.verified` to the last index whose digest has matched.
 local function play(job)
-  local files <const> = needed_files(job.run, job.base, job.target)
-  local window <close> = open_window(files)
+  local needed <const> = needed_files(job.run, job.base, job.target)
+  local window <close> = open_window(needed)
   local line <close> = progress.open()
   job.line = line
   window:move_to(1)
   M.load(job.state, job.base.path, line)
   M.check_identity(job.base, job.state:state())
-  if files[1].start.level > types.command_level then
+  if needed[1].start.level > types.command_level then
     error(("%s: the cluster had the command level %d; use a newer version")
-      :format(files[1].path, files[1].start.level), 0)
+      :format(needed[1].path, needed[1].start.level), 0)
   end
-  job.state:raise_level(files[1].start.level)
+  job.state:raise_level(needed[1].start.level)
   local total <const>, work_bytes = (job.target or job.run.last_index) - job.base.index, 0
-  for i, file in ipairs(files) do
+  for i, file in ipairs(needed) do
     job.path = file.path
     if play_record(job, start_record(file)) then return end
     for record in format.records(file, window:move_to(i)) do

@@ -16,6 +16,7 @@ local M = {}
 local function check_backup(backup)
   local found <const>, status <const>, why <const> = datadir.check_backup(backup.path)
   local message <const> = ("%s: %s"):format(backup.path, found and found.what or why)
+  if status == "io" then error(message, 0) end
   if not found or found.what then error(errors.failure(status == "not_found" and "vanished" or "damaged", message)) end
   replay.check_identity(backup, found.index, found.digest)
 end

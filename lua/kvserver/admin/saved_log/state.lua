@@ -5,6 +5,7 @@
 --     print(state.index, state:get("a").value)
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
+local files = require "kvserver.base.files"
 local progress = require "kvserver.base.progress"
 local replay = require "kvserver.admin.saved_log.replay"
 local replica = require "kvserver.replica"
@@ -12,7 +13,6 @@ local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
-local uv = require "luv"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -100,7 +100,7 @@ function M.open(path, at)
   if at then point, expected = times.point(at) end
   if expected then error(("at: expected %s, got %s"):format(expected, values.quote(at)), 0) end
   if path == "" then error("from: expected a directory or a backup, got an empty string", 0) end
-  if path == "-" or (uv.fs_stat(path) or { type = "directory" }).type ~= "directory" then
+  if path == "-" or (files.stat(path) or { type = "directory" }).type ~= "directory" then
     return open_backup(path, point)
   end
   return catalog.outlast_pruning(open_log, catalog.choose(path), point)

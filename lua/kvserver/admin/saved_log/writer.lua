@@ -61,7 +61,7 @@ end
 
 -- Writes to a deleted file succeed, but save nothing.
 local function check_in_place(file)
-  local named <const>, opened <const> = uv.fs_stat(file.name), check(file, uv.fs_fstat(file.fd))
+  local named <const>, opened <const> = files.stat(file.name), check(file, uv.fs_fstat(file.fd))
   check(file, named and named.ino == opened.ino and named.dev == opened.dev, "the file was deleted or moved")
 end
 
