@@ -108,6 +108,15 @@ describe("with a saved log,", function()
     assert.matches("= \\x1b\n", (offline "history --prefix p/"))
   end)
 
+  it("kvctl history refuses an index beyond the end, but not the next one", function()
+    for _, from in ipairs { "", " --from " .. w.path } do
+      assert.equal("", (output(w.address, "history p/new --since " .. deletion + 2 .. from)))
+      local result <const> = run(w.address, "history p/new --since " .. deletion + 3 .. from)
+      assert.same({ 1, "" }, { result.code, result.stdout })
+      assert.matches("since: .*index.* " .. deletion + 1, result.stderr)
+    end
+  end)
+
   it("the console has kv.history, and `from` for export", function()
     local other <close> = console.world()
     local c <close> = other:console()

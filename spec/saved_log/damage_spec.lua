@@ -66,9 +66,15 @@ describe("a saved log of version 1", function()
       for index = range.first_index, range.last_index do restorable[index] = true end
     end
     for index = RANGES[1][1], NEWEST + 1 do -- the last round reads the newest state
+      local first_warning <const> = #warnings + 1
       local ok <const>, keys <const> = pcall(saved_log.keys, path, index <= NEWEST and index or nil)
       if ok then
-        assert.same(states[math.min(index, NEWEST)], keys, what)
+        local reached = index
+        if index > NEWEST then -- a copy of a live directory has an earlier last state, which the reader names
+          reached = tonumber(table.concat(warnings, "\n", first_warning):match "reached index (%d+)")
+          assert.equal(found.ranges[#found.ranges].last_index, reached, what)
+        end
+        assert.same(states[reached], keys, what)
       else
         assert.matches(path, tostring(keys), 1, true, what)
         assert.is_nil(restorable[index], what)
@@ -214,7 +220,12 @@ describe("--follow", function()
       local list <const> = w:catalog().files
       damage(w, list[#list].path:sub(#w.dir.path + 2))
       assert.is_false(w:inspect().ok)
-      refusal(w.keys, w)
+      if title == "the record of the end was lost" then
+        refusal(w.keys, w)
+      else
+        assert.same({}, w:keys())
+        assert.is_true(w:has_warned "this is the last complete state")
+      end
       w:follow()
       w:wait(function() return w:has_warned "fetched again" end)
       w:save(w.node:put("b", "2"))

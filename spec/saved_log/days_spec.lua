@@ -1,6 +1,5 @@
 -- Tests what depends on the wall clock of `kvctl backup --follow`: daily backups, --keep, and reads at a time.
 local files = require "kvserver.base.files"
-local format = require "kvserver.admin.saved_log.format"
 local replay = require "kvserver.admin.saved_log.replay"
 local saved_log = require "spec.support.saved_log"
 local times = require "kvserver.base.times"
@@ -79,17 +78,43 @@ describe("--follow", function()
     assert.equal(1, backup_files(w))
   end)
 
-  it("keeps its daily backups however many gaps follow, and at most as many extra ones", function()
-    local w <close> = saved_log.world { snapshot_threshold = 1 }
-    w:follow { keep = 1 }
-    local first <const> = w:save()
-    local dropped <const> = make_gap(w, { keep = 1 })
-    local last <const> = make_gap(w, { keep = 1 })
-    w:wait(function() return w.deleted[1] end)
+  it("keeps each range of the day however many gaps follow", function()
+    local w <close> = saved_log.world { snapshot_threshold = 0 }
+    w:follow { keep = 2 }
+    local starts <const> = { w:save() }
+    for i = 2, 4 do starts[i] = make_gap(w, { keep = 2 }) end
+    w:saved_moment()
     local found <const> = w:inspect()
-    assert.same({ true, 2 }, { found.ok, backup_files(w) })
-    assert.same({ first, last }, { found.ranges[1].first_index, found.ranges[2].first_index })
-    assert.matches("outside the saved ranges", refusal(w.keys, w, dropped))
+    assert.same({ true, {} }, { found.ok, w.deleted })
+    for i, index in ipairs(starts) do assert.equal(index, found.ranges[i].first_index) end
+  end)
+
+  it("gives up its oldest extra backup on a full disk, and continues", function()
+    local w <close> = saved_log.world { snapshot_threshold = 0 }
+    w:follow { keep = 2 }
+    w:save()
+    make_gap(w, { keep = 2 })
+    local oldest <const> = newest_backup(w).path
+    make_gap(w, { keep = 2 })
+    local _ <close> = saved_log.replace(uv, "fs_write", function(write, fd, text, ...)
+      if text:find("large", 1, true) and uv.fs_stat(oldest) then return nil, "ENOSPC: no space left on device" end
+      return write(fd, text, ...)
+    end)
+    w:save(w.node:put("large", "1"))
+    assert.same({ { oldest }, "1", true }, { w.deleted, w:keys().large, w:inspect().ok })
+    assert.is_true(w:has_warned "error: .*no space left on device; deleted the extra backup")
+  end)
+
+  it("replaces a backup that is damaged, and --inspect reports the gap", function()
+    local w <close> = saved_log.world()
+    w:follow { keep = 2 }
+    local first <const>, path <const> = w:save(), newest_backup(w).path
+    local index <const> = w:save(w.node:put("a", "1"))
+    w.dir:write(path:sub(#w.dir.path + 2), "{")
+    w:wait(function() return newest_backup(w).path ~= path end)
+    local gap <const> = w:inspect().gaps[1]
+    assert.same({ { a = "1" }, first, index - 1 }, { w:keys(), gap.first_index, gap.last_index })
+    assert.is_true(w:has_warned "the backup is damaged")
   end)
 
   it("replaces a backup that was deleted, and with --keep deletes an old one that the log does not list", function()
@@ -115,9 +140,9 @@ describe("a replay", function()
     w:follow()
     local last <const> = w:save(w.node:put("a", "2"))
     w:stop_following()
-    local _ <close> = saved_log.replace(format, "records", function(records, ...)
+    local _ <close> = saved_log.replace(replay, "load", function(load, ...)
+      load(...)
       files.remove_tree(w.path)
-      return records(...)
     end)
     assert.same({ a = "2" }, w:keys(last))
   end)

@@ -159,8 +159,8 @@ return {
       } },
       help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
         .. "name with the time and the id of the cluster. - is standard output. With --follow, the command runs until "
-        .. "an error, or an outage longer than --timeout; --keep then counts the daily backups, and the log "
-        .. "reaches back to the oldest one.",
+        .. "an error, or an outage longer than --timeout; --keep N then keeps each moment of the last "
+        .. "N-1 days.",
       check = function(call)
         if call.given.follow and (call.values[1] == "" or call.values[1] == "-") then
           return "--follow: expected a directory"

@@ -36,6 +36,10 @@ local function list_of_node(node, what, on_page)
   local probe <const> = { prefix = what.key or what.prefix, limit = 1, keys_only = true }
   local last <const> = expect(node:http():scan(common.merged(common.LINEARIZABLE, probe))).index
   local after, is_first = math.max(what.since and what.since.index - 1 or 0, 0), true
+  if after > last then
+    errors.raise("compacted", ("since: the cluster has not reached index %d; its last index is %d. A time needs a "
+      .. "saved log (--from), and a form such as 2026-03-02T09:15Z"):format(what.since.index, last))
+  end
   while after < last do
     local news <const>, start <const> = read_kept(node:http(), what, after, last)
     if start > after and (what.since or not is_first) then
@@ -115,7 +119,8 @@ return {
       },
       help = "The command prints a line for each change, oldest first, with the value that it has replaced. Without "
         .. "--from, it lists what the node still has in memory, and fails if that lacks changes after --since. With "
-        .. "--from, each line also has the time and the name of the token, and standard error names each gap.",
+        .. "--from, each line also has the time and the name of the token, and standard error names each gap. "
+        .. "The command fails if --since is beyond the end of the log.",
       check = function(call)
         return common.check_key_or_prefix(call) or saved.check_point(call.options, "since", "--")
       end,

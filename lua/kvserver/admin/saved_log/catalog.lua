@@ -14,6 +14,9 @@
 --                     backups at which a replay of this run can begin
 --     problems        messages about damaged and missing files
 --     lost_end        the one of these messages which means that the newest entries are missing, or may be
+--     has_damaged_end true if the cause of `lost_end` is one that copying a live directory cannot have
+--     outdated_end    the message which means that the last file continues far beyond SAVED; these records count
+--     last_index      the highest index that is known to have been saved
 --     unfinished      the path of a log file that its writer has not committed; it has no records
 --     last_sequence   the highest sequence number that was used
 local errors = require "kvserver.errors"
@@ -26,6 +29,8 @@ local M = {}
 
 local ATTEMPTS_MAX <const>, PAUSE_MS <const> = 20, 50
 local HEADS_PER_TURN <const> = 64
+-- A crash leaves a few polls beyond SAVED. So many of them, or so long a time, mean that SAVED is outdated.
+local EXCESS_POLLS <const>, EXCESS_MS <const> = 40, 3000
 local RANGES_NAMED_MAX <const> = 20
 
 -- ---- folders ----
@@ -91,12 +96,12 @@ function M.outlast_pruning(f, ...)
   end
 end
 
--- Returns the result of a function of `format`; or nil and a message if the file is damaged.
+-- Returns the result of a function of `format`; or nil, a message, and whether the damaged file is only cut.
 local function unless_damaged(f, ...)
   local ok <const>, result <const> = pcall(f, ...)
   if ok then return result end
   if errors.kind_of(result) ~= "damaged" then error(result, 0) end
-  return nil, result.message
+  return nil, result.message, result.is_cut
 end
 
 local function read_end(folder)
@@ -116,8 +121,8 @@ end
 
 local function read_file(folder, sequence)
   local path <const> = folder .. "/" .. format.log_name(sequence)
-  local file <const>, why <const> = unless_damaged(format.read_head, path, sequence)
-  if not file then return nil, why end
+  local file <const>, why <const>, is_cut <const> = unless_damaged(format.read_head, path, sequence)
+  if not file then return nil, why, is_cut end
   file.path = path
   local backup <const> = file.backup
   if backup then
@@ -166,7 +171,8 @@ local function read_heads(self, ending, is_recent_only)
     end
   end
   for i = is_recent_only and first_recent(self.path, sequences) or 1, #sequences do
-    local file <const>, why <const> = read_file(self.path, sequences[i])
+    local file <const>, why <const>, is_cut <const> = read_file(self.path, sequences[i])
+    self.has_damaged_end = not file and (self.has_damaged_end or not is_cut)
     self.files[#self.files + 1], self.problems[#self.problems + 1], unreadable[sequences[i]] = file, why, why
   end
   return unreadable
@@ -191,6 +197,7 @@ end
 local function check_end(self, ending, why)
   local last <const> = self.files[#self.files] or { sequence = 0 }
   if not ending then
+    self.has_damaged_end = true
     self.lost_end = why .. ", so the end of the log is unknown"
   elseif ending.sequence > last.sequence then
     self.lost_end = ("%s/%s: the file is missing or damaged, but it had the log up to index %d")
@@ -200,6 +207,21 @@ local function check_end(self, ending, why)
       :format(self.path, format.END_NAME)
   end
   self.problems[#self.problems + 1] = self.lost_end
+end
+
+-- A mirror can have a newer log file than SAVED. If SAVED changes meanwhile, its writer was only slow.
+local function check_excess(self, ending)
+  local last <const> = self.files[#self.files]
+  if not last or self.lost_end then return end
+  local polls <const>, span_ms <const> = format.measure_excess(last)
+  if polls < EXCESS_POLLS and span_ms < EXCESS_MS then return end
+  local position <const> = format.last_position { path = last.path, start = last.start }
+  if position.index <= ending.index or (read_end(self.path) or ending).index ~= ending.index then return end
+  last.ending = position
+  self.outdated_end = ("%s/%s: the file is outdated: it ends at index %d, but the log has complete records up to index "
+    .. "%d; if this is a copy, copy %s again"):format(self.path, format.END_NAME, ending.index, position.index,
+    format.END_NAME)
+  table.insert(self.problems, self.outdated_end)
 end
 
 -- `--keep` deletes backups that remaining files list, but never the newest one, and never the log after a backup.
@@ -240,8 +262,10 @@ local function read_once(path, is_recent_only)
   local unreadable <const> = read_heads(self, ending, is_recent_only)
   link_files(self, ending, unreadable)
   check_end(self, ending, why)
+  check_excess(self, ending)
   find_backups(self)
   find_runs(self)
+  self.last_index = math.max(ending and ending.index or 0, self.runs[1] and self.runs[#self.runs].last_index or 0)
   self.cluster = self.files[1] and self.files[1].cluster
   if ending and ending.sequence ~= (read_end(path) or ending).sequence then
     error(errors.failure("vanished", path .. ": the folder changes too fast to be read"))

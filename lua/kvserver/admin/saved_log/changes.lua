@@ -79,7 +79,9 @@ local function first_index(saved, since)
   local index <const> = since and (since.index or timeline.first_index_since(saved, since.time_ms)) or 0
   local ending <const> = saved.files[#saved.files].ending
   if index > ending.index + 1 then
-    arguments.warn(("the saved log ends earlier, at index %d, %s"):format(ending.index, times.text(ending.time_ms)))
+    local hint <const> = since.index and "; a time needs a form such as 2026-03-02T09:15Z" or ""
+    error(("since: the saved log ends earlier, at index %d, %s; begin at index %d or before, or ask the cluster%s")
+      :format(ending.index, times.text(ending.time_ms), ending.index + 1, hint), 0)
   end
   return index
 end
@@ -124,7 +126,7 @@ function M.list(what, on_page)
     on_range = function(range) unlisted = math.max(unlisted, range.last_index + 1) end,
     on_problem = function(message) problems[#problems + 1] = message end,
   })
-  report_gap(saved.runs[#saved.runs].last_index)
+  report_gap(saved.last_index)
   if not problems[1] then return end
   local text <const> = table.concat(problems, "\n")
   if has_gap or saved.lost_end or since <= start then error("the list may be incomplete: " .. text, 0) end

@@ -4,7 +4,7 @@
 --
 -- Three tasks share a folder: one polls the cluster and appends, one syncs, and one takes backups. The polls wait for
 -- neither of the others, because the nodes keep only a short log. An error in any task ends the program, so that it
--- never seems to work while it saves nothing.
+-- never seems to work while it saves nothing. Only a full disk restarts the tasks, if `--keep` can make room.
 local arguments = require "kvserver.base.arguments"
 local backup = require "kvserver.admin.transfer.backup"
 local backups = require "kvserver.admin.saved_log.backups"
@@ -18,7 +18,6 @@ local program = require "kvserver.program"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local timeline = require "kvserver.admin.saved_log.timeline"
-local times = require "kvserver.base.times"
 local uv = require "luv"
 local writer = require "kvserver.admin.saved_log.writer"
 
@@ -35,6 +34,8 @@ local COMMIT_PAUSE_MS <const> = 200
 local BACKUP_ATTEMPTS <const>, BACKUP_RETRY_MS <const>, BACKUP_RETRY_MS_MAX <const> = 3, 2000, 600000
 local REST_FACTOR <const> = 10 -- many gaps must not keep the cluster busy with backups
 local ROLLED_BACK <const> = {} -- the error that ends the log in a folder
+-- The causes in the messages of the system, and of kvserver.admin.transfer.space.
+local FULL_DISK <const> = { "no space left on device", "quota exceeded", "needs the rest of this disk" }
 
 -- ---- the directory ----
 
@@ -105,8 +106,8 @@ end
 local function skip_gap(self)
   local start <const> = current_position(self.source)
   if start.index <= self.position.index then error(ROLLED_BACK) end
-  arguments.warn(("gap: the nodes have dropped entries before they were saved; the log lacks the indices %d to %d")
-    :format(self.position.index + 1, start.index))
+  arguments.warn(("the nodes have dropped entries before they were saved; nothing after index %d can be restored until "
+    .. "the next backup"):format(self.position.index))
   self.writer:begin_file(start)
   self.position = start
 end
@@ -168,16 +169,31 @@ local function download(self)
   end
 end
 
+-- Returns whether a file was deleted. Old files do no harm, so a failure does not end the saving.
 local function prune(self)
-  if not self.options.keep then return end
-  for _, path in ipairs(backups.prune(self.saved, self.options.keep)) do self.options.on_deleted(path) end
+  local keep <const> = self.options.keep
+  if not keep then return false end
+  local ok <const>, result <const> = pcall(backups.prune, self.saved, keep, self.position, self.options.on_deleted)
+  if not ok then arguments.warn(("error: cannot delete old files: %s; saving continues"):format(result)) end
+  return ok and result
+end
+
+-- Reports the gap that a new backup has ended. Its extent is unknown before, because replays begin only at backups.
+local function report_gap(self, path)
+  local restorable
+  for _, run in ipairs(catalog.read(self.folder).runs) do
+    local base <const> = run.bases[1]
+    if base and base.path == path and restorable and restorable + 1 < base.index then
+      arguments.warn(("gap: the log cannot restore the indices %d to %d"):format(restorable + 1, base.index - 1))
+    end
+    if base then restorable = run.last_index end
+  end
 end
 
 local function take_backup(self, kind)
   if self.writer:record_bytes() > 0 then -- a replay then needs no older file, and `--keep` can delete them
     after_next_poll(self, function() self.writer:begin_file(self.position) end)
   end
-  local time_ms <const> = times.now()
   local result <const>, found <const> = download(self)
   -- The next poll shows that the backup belongs to this history. Only then may it become the base of a replay.
   local is_listed = false
@@ -185,19 +201,25 @@ local function take_backup(self, kind)
     is_listed = found.cluster == self.source.cluster and found.index <= self.position.index
     if not is_listed then return end
     self.writer:begin_file(self.position, {
-      kind = kind, name = result.path:match "[^/]*$", index = found.index, digest = found.digest, time_ms = time_ms,
+      kind = kind, name = result.path:match "[^/]*$", index = found.index, digest = found.digest,
+      time_ms = backups.time_at(self.position),
     })
   end)
   if not is_listed then error(result.path .. ": the backup is from another cluster than the log", 0) end
+  backups.trust(result.path)
+  if not backups.has_base(self.saved, self.writer.run_start) then report_gap(self, result.path) end
   self.options.on_backup(result)
   self.saved = catalog.read(self.folder, true)
   prune(self)
 end
 
--- Damage in the log since the newest backup would make all further entries useless, so it counts as a gap.
+-- Damage in the log since the newest good backup would make all further entries useless, so it counts as a gap.
 local function check_recent_log(self)
   local run <const> = self.saved.runs[#self.saved.runs]
-  local base <const> = run and run.bases[#run.bases]
+  local base
+  for i = run and #run.bases or 0, 1, -1 do
+    if not base and backups.is_good(run.bases[i]) then base = run.bases[i] end
+  end
   if not base then return end
   for i = catalog.first_file(run, base.index), #run.files - 1 do -- writer.resume has read the last file
     local ok <const>, why <const> = pcall(format.check, run.files[i])
@@ -210,9 +232,12 @@ local function check_recent_log(self)
 end
 
 local function keep_backups(self)
+  after_next_poll(self, function() end) -- until then, the position has the time of the previous process
   check_recent_log(self)
+  prune(self)
   while true do
-    local kind <const>, start_ms <const> = backups.due(self.saved, self.writer.run_start), task.now_ms()
+    local kind <const> = backups.due(self.saved, self.writer.run_start, self.position)
+    local start_ms <const> = task.now_ms()
     if kind then take_backup(self, kind) end
     task.sleep(kind == "extra" and REST_FACTOR * (task.now_ms() - start_ms) or PAUSE_MS)
   end
@@ -264,18 +289,57 @@ local function follow_history(self)
   if loss and self.saved.last_sequence > 0 then
     arguments.warn(loss .. "; the entries are fetched again if the nodes still have them")
   end
-  prune(self) -- first, because a lower --keep is the remedy for a full disk
   local out <close> = writer.open(self.saved, resumed, { cluster = self.source.cluster, node = self.node })
   self.writer, self.wake = out, task.event()
   out:begin_file(self.position)
   race(function() keep_polling(self, reply) end, function() keep_durable(self) end, function() keep_backups(self) end)
 end
 
+local function is_full_disk(why)
+  for _, cause in ipairs(FULL_DISK) do
+    if tostring(why):lower():find(cause, 1, true) then return true end
+  end
+  return false
+end
+
+-- Deletes what has expired, or else an extra backup. Returns false if nothing can go.
+local function make_room(self, why)
+  if not (self.options.keep and self.position) then return false end
+  self.saved = catalog.read(self.folder, true)
+  if prune(self) then
+    arguments.warn(("error: %s; deleted expired files, and saving continues"):format(why))
+    return true
+  end
+  local path <const> = backups.give_up_extra(self.saved)
+  if not path then return false end
+  arguments.warn(("error: %s; deleted the extra backup %s, so the moments that needed it are lost. Saving continues; "
+    .. "free some space, or lower --keep"):format(why, path))
+  self.options.on_deleted(path)
+  return true
+end
+
+-- Saves the log in one folder, and returns the error that ends it. After a full disk, it begins as after a crash.
+local function follow_folder(node, cluster, folder, options)
+  while true do
+    local source <close> = feed.open(node)
+    source.cluster = cluster
+    local self <const> = { folder = folder, node = node, source = source, options = options }
+    local _, why <const> = pcall(follow_history, self)
+    if not (is_full_disk(why) and make_room(self, why)) then return why end
+  end
+end
+
+local function find_cluster(node)
+  local source <close> = feed.open(node)
+  source:read()
+  return source.cluster
+end
+
 --- Saves the log until an error or a signal.
 -- @param connection the connection of a console (see kvserver.tools.console.node)
 -- @tparam string directory
 -- @tparam table options
--- @tparam ?integer options.keep the number of daily backups that stay (default: nothing is deleted)
+-- @tparam ?integer options.keep each moment of the last `keep` - 1 days stays (default: nothing is deleted)
 -- @tparam function options.on_backup gets the result of each backup (see kvserver.admin.transfer.backup)
 -- @tparam function options.on_deleted gets the path of each deleted backup
 function M.run(connection, directory, options)
@@ -287,14 +351,13 @@ function M.run(connection, directory, options)
   local file_lock <close>, problem <const> = lock(directory, directory .. "/" .. LOCK_NAME, "a")
   if not file_lock then error(("%s: cannot lock it: %s"):format(directory, problem), 0) end
   local node <close> = endpoints.of_one_cluster(connection)
-  local source <close> = feed.open(node)
-  source:read()
-  for number = last_folder_number(directory, source.cluster), math.maxinteger do
-    local folder <const> = directory .. "/" .. catalog.folder_name(source.cluster, number)
-    local _, why <const> = pcall(follow_history, { folder = folder, node = node, source = source, options = options })
+  local cluster <const> = find_cluster(node)
+  for number = last_folder_number(directory, cluster), math.maxinteger do
+    local folder <const> = directory .. "/" .. catalog.folder_name(cluster, number)
+    local why <const> = follow_folder(node, cluster, folder, options)
     if why ~= ROLLED_BACK then error(why, 0) end
     arguments.warn(("the cluster was rolled back, so its log no longer continues that in %s; saving it in %s")
-      :format(folder, catalog.folder_name(source.cluster, number + 1)))
+      :format(folder, catalog.folder_name(cluster, number + 1)))
   end
 end
 

@@ -11,6 +11,7 @@
 --                                            was current at some moment between the two
 --
 -- Readers raise a failure (kvserver.errors) of the kind "damaged" for wrong bytes, and "vanished" for a deleted file.
+-- If a file only ends too early, as in a copy of a live directory, the failure also has `is_cut`, and its `path`.
 -- They raise an I/O error as a string, because it says nothing about the bytes.
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
@@ -24,6 +25,7 @@ local MAGIC <const>, VERSION <const> = "kvserver-log", 1
 local CHECKSUM <const> = "<i8"
 local CHECKSUM_BYTES <const> = CHECKSUM:packsize()
 local FINGERPRINTS_MAX <const> = 64
+local ENDLESS <const> = { index = math.maxinteger }
 local TURN_BYTES <const> = 1 << 18 -- other tasks get a turn after this
 
 --- The size of the fingerprint of an entry.
@@ -50,6 +52,7 @@ local HEAD <const> = layout [[
 local RECORD <const> = layout [[
   after:i8 last:i8 since_ms:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 members:i8 bytes:I4 checksum:i8
 ]]
+local RECORD_EXTENT <const> = "<i8 i8" .. ("x"):rep(RECORD.bytes - 36) .. "I4" -- `after`, `last` and `bytes`
 local END <const> = layout "sequence:i8 index:i8 asked_ms:i8 time_ms:i8"
 
 --- The size of a log file without records.
@@ -87,8 +90,11 @@ end
 
 local function read(stream, path, bytes)
   local text <const> = files.read(stream, path, bytes) or ""
-  if #text < bytes then damaged(path, "the file is cut; it ends at offset %d", files.check(path, stream:seek "end")) end
-  return text
+  if #text == bytes then return text end
+  local failure <const> = errors.failure("damaged",
+    ("%s: the file is cut; it ends at offset %d"):format(path, files.check(path, stream:seek "end")))
+  failure.is_cut, failure.path = true, path
+  error(failure)
 end
 
 local function read_block(block, stream, path, offset)
@@ -218,12 +224,12 @@ end
 --- Iterates over the records of a log file, up to its end. A crash can leave further bytes, which do not count.
 -- A record has the fields of M.encode_record; the last one of a poll also has `level`, `digest`, `digest_version` and
 -- `members`.
--- @tparam table file `path`, `start`, and `ending` with its `index`
+-- @tparam table file `path`, `start`, and `ending` with its `index`; optionally the `offset` of the first record
 -- @param stream the open file
 -- @tparam[opt] boolean skips_entries true: the records lack `entries`, which are neither read nor checked
 -- @treturn function
 function M.records(file, stream, skips_entries)
-  local offset, last = M.HEAD_BYTES, file.start.index
+  local offset, last = file.offset or M.HEAD_BYTES, file.start.index
   files.check(file.path, stream:seek("set", offset))
   return function()
     if last >= file.ending.index then return nil end
@@ -259,6 +265,32 @@ function M.check(file)
   end
 end
 
+--- Measures the records after the end of a log file. It trusts the records before the end, so that it is fast.
+-- @tparam table file as for M.records
+-- @treturn integer the number of complete polls
+-- @treturn integer the time from the first to the last of them
+function M.measure_excess(file)
+  local stream <close> = M.open(file.path)
+  local offset, last = M.HEAD_BYTES, file.start.index
+  while last < file.ending.index do
+    files.check(file.path, stream:seek("set", offset))
+    local text <const> = files.read(stream, file.path, RECORD.bytes) or ""
+    if #text < RECORD.bytes then return 0, 0 end
+    local after <const>, record_last <const>, bytes <const> = RECORD_EXTENT:unpack(text)
+    if after ~= last then return 0, 0 end
+    offset, last = offset + RECORD.bytes + bytes, record_last
+  end
+  local rest <const> = { path = file.path, offset = offset, start = { index = last }, ending = ENDLESS }
+  local polls, first_ms, last_ms = 0, nil, 0
+  local ok <const>, why <const> = pcall(function()
+    for record in M.records(rest, stream) do
+      if record.digest then polls, first_ms, last_ms = polls + 1, first_ms or record.time_ms, record.time_ms end
+    end
+  end)
+  if not ok and errors.kind_of(why) ~= "damaged" then error(why, 0) end
+  return polls, last_ms - (first_ms or 0)
+end
+
 --- Counts entries, and continues the fingerprints of the entries before them.
 -- @tparam string entries
 -- @tparam string fingerprints
@@ -276,7 +308,7 @@ end
 function M.last_position(file)
   local stream <close> = M.open(file.path)
   local position, fingerprints = file.start, file.start.fingerprints
-  local bounded <const> = { path = file.path, start = file.start, ending = file.ending or { index = math.maxinteger } }
+  local bounded <const> = { path = file.path, start = file.start, ending = file.ending or ENDLESS }
   local ok <const>, why <const> = pcall(function()
     for record in M.records(bounded, stream) do
       fingerprints = select(2, M.measure(record.entries, fingerprints))

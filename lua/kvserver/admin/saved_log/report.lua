@@ -60,13 +60,17 @@ local function add_folder(report, saved)
     if first <= last then table.insert(report.gaps, { folder = saved.path, first_index = first, last_index = last }) end
   end
   table.insert(report.folders, { folder = saved.path, cluster = saved.cluster })
+  -- The log begins shortly before its first backup. That part is a gap only if a backup or a whole run is unusable.
+  local first_index <const> = saved.ranges[1] and saved.ranges[1].first_index or saved.last_index + 1
+  local first_run <const> = saved.runs[1]
+  if first_run then add_gap((first_run.bases[1] or { index = first_run.first_index }).index, first_index - 1) end
   for i, range in ipairs(saved.ranges) do
     table.insert(report.ranges, {
       folder = saved.path, first_index = range.first_index, last_index = range.last_index,
       first_time = times.text(range.first_ms), last_time = times.text(range.last_ms),
     })
     local following <const> = saved.ranges[i + 1]
-    add_gap(range.last_index + 1, following and following.first_index - 1 or saved.runs[#saved.runs].last_index)
+    add_gap(range.last_index + 1, following and following.first_index - 1 or saved.last_index)
   end
   for _, backup in ipairs(saved.backups) do
     table.insert(report.backups, {

@@ -5,7 +5,9 @@
 --     print(state.index, state:get("a").value)
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
+local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
+local format = require "kvserver.admin.saved_log.format"
 local progress = require "kvserver.base.progress"
 local replay = require "kvserver.admin.saved_log.replay"
 local replica = require "kvserver.replica"
@@ -33,18 +35,13 @@ end
 
 local function newest(saved)
   local last_run <const> = saved.runs[#saved.runs]
-  if saved.lost_end or saved.problems[1] and not (last_run and last_run.bases[1]) then
+  local has_base <const> = last_run and last_run.bases[1]
+  if saved.has_damaged_end or not has_base and saved.problems[1] ~= saved.lost_end then
     error("the newest state is lost; choose another one with --at.\n" .. catalog.describe(saved), 0)
   end
   for i = #saved.runs, 1, -1 do
     local run <const> = saved.runs[i]
-    if run.bases[1] then
-      if i < #saved.runs then
-        arguments.warn(("the log continues to index %d, but these entries follow a gap and have no backup")
-          :format(last_run.last_index))
-      end
-      return { index = run.last_index, time_ms = run.files[#run.files].ending.time_ms }
-    end
+    if run.bases[1] then return { index = run.last_index, time_ms = run.files[#run.files].ending.time_ms } end
   end
   error(catalog.describe(saved), 0)
 end
@@ -63,11 +60,38 @@ local function locate(saved, point)
   error(("%s is outside the saved ranges.\n%s"):format(name, catalog.describe(saved)), 0)
 end
 
+-- Returns the last complete state, and its `index` and `time_ms`. In a copy of a live directory, SAVED can name records
+-- that the last log file lacks.
+local function replay_newest(saved)
+  local found <const>, run <const> = locate(saved)
+  local ok <const>, result <const> = pcall(replay.to_index, run, found.index)
+  if ok then return result, found end
+  if errors.kind_of(result) ~= "damaged" then error(result, 0) end
+  local last <const> = saved.files[#saved.files]
+  if not (result.is_cut and result.path == last.path) then
+    error(("%s; choose an earlier index with --at. kvserver --inspect %s lists what can be restored")
+      :format(result.message, saved.path), 0)
+  end
+  local complete <const> = format.last_position(last)
+  return replay.to_index(run, complete.index), complete
+end
+
 local function open_log(folder, point)
-  local found <const>, run <const> = locate(catalog.read(folder), point)
-  local held <const>, saved_ms <const> = replay.to_index(run, found.index)
+  local saved <const> = catalog.read(folder)
+  local held, found, saved_ms
+  if point then
+    local run
+    found, run = locate(saved, point)
+    held, saved_ms = replay.to_index(run, found.index)
+  else
+    held, found = replay_newest(saved)
+  end
   local time_ms <const> = found.time_ms or saved_ms
   arguments.warn(("reached index %d, the state at %s"):format(found.index, times.text(time_ms)))
+  if not point and found.index < saved.last_index then
+    arguments.warn(("this is the last complete state; the directory lacks the files for the indices %d to %d")
+      :format(found.index + 1, saved.last_index))
+  end
   if point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
     arguments.warn(("warning: the log was saved late, so this state may lack changes of the %d s before %s")
       :format((point.time_ms - time_ms + 999) // 1000, times.text(point.time_ms)))
@@ -93,7 +117,7 @@ end
 
 --- Loads a state, and tells the user its index. Raises an error if the files do not have exactly this state.
 -- @tparam string path the directory of `kvctl backup --follow`, one of its folders, or a backup
--- @tparam[opt] integer|string at a log index or a time (default: the newest state)
+-- @tparam[opt] integer|string at a log index or a time (default: the last complete state)
 -- @return the state, a `<close>` value with the field `index`
 function M.open(path, at)
   local point, expected = nil, nil

@@ -93,7 +93,7 @@ function M.open(saved, position, source)
   local last <const>, end_path <const> = saved.files[#saved.files], saved.path .. "/" .. format.END_NAME
   local ending <const> = position and ending_of(last.sequence, position) or format.NO_END
   if saved.unfinished then check({ name = saved.unfinished }, uv.fs_unlink(saved.unfinished)) end
-  if saved.lost_end then -- the catalog has taken the end from the last file itself, which may not be durable
+  if saved.lost_end or saved.outdated_end then -- the end comes from the last file itself, which may not be durable
     if last then sync_path(last.path) end
     local replacement <close> = spool.destination(end_path)
     replacement:write(format.encode_end(ending))
