@@ -108,7 +108,7 @@ describe("with a saved log,", function()
     assert.matches("= \\x1b\n", (offline "history --prefix p/"))
   end)
 
-  it("kvctl history refuses an index beyond the end, but not the next one", function()
+  it("kvctl history refuses an index beyond the end, but not the next one #long", function()
     for _, from in ipairs { "", " --from " .. w.path } do
       assert.equal("", (output(w.address, "history p/new --since " .. deletion + 2 .. from)))
       local result <const> = run(w.address, "history p/new --since " .. deletion + 3 .. from)

@@ -89,7 +89,7 @@ describe("--follow", function()
     for i, index in ipairs(starts) do assert.equal(index, found.ranges[i].first_index) end
   end)
 
-  it("gives up its oldest extra backup on a full disk, and continues", function()
+  it("gives up its oldest extra backup on a full disk, and continues #long", function()
     local w <close> = saved_log.world { snapshot_threshold = 0 }
     w:follow { keep = 2 }
     w:save()
@@ -105,7 +105,7 @@ describe("--follow", function()
     assert.is_true(w:has_warned "error: .*no space left on device; deleted the extra backup")
   end)
 
-  it("replaces a backup that is damaged, and --inspect reports the gap", function()
+  it("replaces a backup that is damaged, and --inspect reports the gap #long", function()
     local w <close> = saved_log.world()
     w:follow { keep = 2 }
     local first <const>, path <const> = w:save(), newest_backup(w).path
