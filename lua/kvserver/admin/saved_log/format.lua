@@ -25,6 +25,7 @@ local MAGIC <const>, VERSION <const> = "kvserver-log", 1
 local CHECKSUM <const> = "<i8"
 local CHECKSUM_BYTES <const> = CHECKSUM:packsize()
 local FINGERPRINTS_MAX <const> = 64
+local SCAN_BYTES <const> = 1 << 15
 local ENDLESS <const> = { index = math.maxinteger }
 local TURN_BYTES <const> = 1 << 18 -- other tasks get a turn after this
 
@@ -52,7 +53,7 @@ local HEAD <const> = layout [[
 local RECORD <const> = layout [[
   after:i8 last:i8 since_ms:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 members:i8 bytes:I4 checksum:i8
 ]]
-local RECORD_EXTENT <const> = "<i8 i8" .. ("x"):rep(RECORD.bytes - 36) .. "I4" -- `after`, `last` and `bytes`
+local RECORD_EXTENT <const> = "<i8 i8 c62 I4" -- `after`, `last`, the fields up to `members`, and `bytes`
 local END <const> = layout "sequence:i8 index:i8 asked_ms:i8 time_ms:i8"
 
 --- The size of a log file without records.
@@ -272,11 +273,14 @@ end
 function M.measure_excess(file)
   local stream <close> = M.open(file.path)
   local offset, last = M.HEAD_BYTES, file.start.index
+  local block, block_offset = "", offset
   while last < file.ending.index do
-    files.check(file.path, stream:seek("set", offset))
-    local text <const> = files.read(stream, file.path, RECORD.bytes) or ""
-    if #text < RECORD.bytes then return 0, 0 end
-    local after <const>, record_last <const>, bytes <const> = RECORD_EXTENT:unpack(text)
+    if offset + RECORD.bytes > block_offset + #block then
+      files.check(file.path, stream:seek("set", offset))
+      block, block_offset = files.read(stream, file.path, SCAN_BYTES) or "", offset
+      if #block < RECORD.bytes then return 0, 0 end
+    end
+    local after <const>, record_last <const>, _, bytes <const> = RECORD_EXTENT:unpack(block, offset - block_offset + 1)
     if after ~= last then return 0, 0 end
     offset, last = offset + RECORD.bytes + bytes, record_last
   end
