@@ -5,6 +5,7 @@ local history = require "kvserver.tools.console.history"
 local options = require "kvserver.tools.console.options"
 local console_node = require "kvserver.tools.console.node"
 local program = require "kvserver.program"
+local saved_log = require "spec.support.saved_log"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -126,6 +127,15 @@ describe("the history of the console", function()
     assert.same({}, opened.entries)
     assert.is_true(opened:add "b" and opened:add "c")
     assert.equal("a\n", dir:read "history")
+  end)
+
+  it("warns once if a write fails, and goes on in memory", function()
+    local dir <close> = directory.new()
+    local warnings <close> = saved_log.capture_warnings()
+    local opened <const> = history.open(dir.path .. "/history")
+    local _ <close> = saved_log.replace(uv, "fs_write", function() return nil, "EIO: i/o error" end)
+    assert.is_true(opened:add "a" and opened:add "b")
+    assert.same({ ("the history is not saved: %s/history: i/o error"):format(dir.path) }, { table.unpack(warnings) })
   end)
 
   it("works without its file if the file cannot be opened", function()

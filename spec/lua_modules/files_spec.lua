@@ -1,6 +1,8 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
+local saved_log = require "spec.support.saved_log"
+local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
 
 describe("files", function()
@@ -89,6 +91,22 @@ describe("files", function()
     unreadable:close()
   end)
 
+  it("finds the files on a file system whose listings have no types", function()
+    local dir <close> = directory.new()
+    files.make_directory(dir.path .. "/below")
+    dir:write("below/a", "123")
+    local _ <close> = saved_log.replace(uv, "fs_readdir", function(original, ...)
+      local entries <const> = original(...)
+      for _, entry in ipairs(entries or {}) do entry.type = nil end
+      return entries
+    end)
+    assert.same({ "below/a" }, files.list(dir.path))
+  end)
+
+  it("raises the error of a write that is still in the buffer at the close", function()
+    assert.same({ false, "/dev/full: No space left on device" }, { pcall(files.write, "/dev/full", "x") })
+  end)
+
   it("names the errors that libuv does not know", function()
     assert.equal("disk quota exceeded", files.reason "Unknown system error -122: Unknown system error -122: a")
     assert.equal("stale file handle", files.reason "Unknown system error -116: Unknown system error -116")
@@ -100,6 +118,16 @@ describe("files", function()
     dir:write("file", "x")
     files.remove_tree(dir.path .. "/file")
     assert.same({}, dir:names())
+  end)
+end)
+
+describe("an unfinished file", function()
+  it("is written through the descriptor that has its lock, as SMB demands", function()
+    local dir <close> = directory.new()
+    local file <close> = spool.destination(dir.path .. "/target")
+    file:write "12345"
+    assert(file.stream:flush())
+    assert.matches("^pos:%s+5\n.*FLOCK", directory.read_file("/proc/self/fdinfo/" .. file.fd))
   end)
 end)
 

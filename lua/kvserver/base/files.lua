@@ -23,6 +23,7 @@ local IS_MISSING <const> = { ENOENT = true, ENOTDIR = true, [ENOENT] = true, [EN
 --- The maximum length of the path of a Unix socket on Linux.
 M.SOCKET_PATH_BYTES_MAX = 107
 
+local last_error -- the message that M.check has raised last
 local reported_tmpdir -- the unusable TMPDIR that the user already knows about
 
 --- Creates a directory if it does not exist. Its parent must exist.
@@ -50,8 +51,16 @@ end
 -- @return the result, which may be nil if there is no error
 function M.check(path, result, why)
   if result or not why then return result end
-  if why:sub(1, #path + 2) == path .. ": " then error(why, 0) end -- io.open names the path itself
-  error(("%s: %s"):format(path, M.reason(why)), 0)
+  local has_path <const> = why:sub(1, #path + 2) == path .. ": " -- as the messages of io.open have
+  last_error = has_path and why or ("%s: %s"):format(path, M.reason(why))
+  error(last_error, 0)
+end
+
+--- Returns whether an error that has just been caught is an I/O error of this module.
+-- @param caught
+-- @treturn boolean
+function M.is_io_error(caught)
+  return caught ~= nil and caught == last_error
 end
 
 local function unless_missing(path, result, why, code)

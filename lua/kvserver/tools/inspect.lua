@@ -474,20 +474,25 @@ local function json_text(report, records)
   return ('%s,"records":[%s]}\n'):format(json.encode(report):sub(1, -2), table.concat(records, ","))
 end
 
+-- Unlike io.stdout:write, `print` remembers why it has failed, for the message at the end of the program.
+local function show_text(text)
+  print(text:sub(1, -2))
+end
+
 local function inspect_backup(given)
   local report <const>, message = backup.look(given.inspect)
   if not report then
     diagnostics.error("kvserver: " .. message)
     os.exit(EXIT.REFUSED, true)
   end
-  io.stdout:write(given.json and json.encode(report) .. "\n" or backup.text(report))
+  show_text(given.json and json.encode(report) .. "\n" or backup.text(report))
   if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
 local function inspect_saved_log(given)
   local saved_report <const> = require "kvserver.admin.saved_log.report"
   local report <const> = saved_report.look(given.inspect)
-  io.stdout:write(given.json and json.encode(report) .. "\n" or saved_report.text(report))
+  show_text(given.json and json.encode(report) .. "\n" or saved_report.text(report))
   if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
@@ -502,7 +507,7 @@ local function inspect(given)
     diagnostics.error("kvserver: " .. records)
     os.exit(EXIT.REFUSED, true)
   end
-  io.stdout:write(given.json and json_text(report, records) or report_text(report, records))
+  show_text(given.json and json_text(report, records) or report_text(report, records))
   if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 

@@ -151,7 +151,7 @@ local function warn_about_owner(data)
   if uv.getuid() ~= 0 then return end
   local uid <const>, parent_uid <const> = files.stat(data).uid, files.stat(data .. "/..").uid
   if uid ~= 0 then
-    io.stdout:write(("The directory belongs to the user %d. Run the node as this owner.\n"):format(uid))
+    print(("The directory belongs to the user %d. Run the node as this owner."):format(uid))
   elseif parent_uid ~= 0 then
     warn("%s belongs to root, unlike its parent; give it to the user of the node with chown -R", data)
   end
@@ -210,20 +210,19 @@ function M.restore(complete, given)
   end
   local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
   local ok <const>, result <const> = pcall(replay, complete, source, given.at)
-  if not ok then fail(tostring(result), EXIT.REFUSED) end
+  if not ok then fail(tostring(result), files.is_io_error(result) and EXIT.FAILED or EXIT.REFUSED) end
   local replayed <close> = result
   local path <const> = replayed and "/dev/fd/" .. replayed.fd or source
   local report <const>, status, message = datadir.restore(node, path, nil, given.revisions, source)
   if not report then fail(message, REFUSED[status] and EXIT.REFUSED or EXIT.FAILED) end
-  io.stdout:write(([[
+  print(([[
 restored %s to %s
 index %d, %d keys, %d clients; the new cluster continues at index %d
 digest of the keys %s
 
-]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest),
-    next_steps(complete))
+]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest)
+    .. next_steps(complete):sub(1, -2))
   try_check(warn_about_owner, complete.data)
-  io.stdout:flush()
   try_check(warn_about_clock, source, report)
   warn_about_others(complete)
 end

@@ -84,7 +84,7 @@ static int print_values(lua_State *L) {
     lua_pop(L, 1);
   }
   fputs("\n", out);
-  if (fflush(out) != 0) print_errno = errno;
+  if ((fflush(out) != 0 || ferror(out)) && print_errno == 0) print_errno = errno;
   return 0;
 }
 

@@ -54,7 +54,7 @@ local function share_space(path, of_node)
   local other <const> = program.disk_space(of_node) -- a failing disk elsewhere must not prevent a backup
   if one.total_bytes == 0 or other and other.total_bytes ~= one.total_bytes then return false end
   if other and other.free_bytes == one.free_bytes then return true end
-  return files.check(path, uv.fs_stat(path)).dev == (uv.fs_stat(of_node) or {}).dev
+  return files.check(path, uv.fs_stat(path)).dev == (uv.fs_stat(of_node) or {}).dev -- best effort
 end
 
 -- Returns the size of a node's log and snapshots, and the free space beside them.

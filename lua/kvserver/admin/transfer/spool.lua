@@ -97,7 +97,7 @@ File.__index = File
 
 -- Removes an unfinished file unless a process is writing it.
 local function remove_if_abandoned(path)
-  local about <const> = uv.fs_lstat(path)
+  local about <const> = uv.fs_lstat(path) -- best effort
   if not about or about.type ~= "file" then return end
   local fd <const> = uv.fs_open(path, "r+", 0)
   local is_locked <const> = fd and program.lock_file(fd)
@@ -114,7 +114,7 @@ end
 local function create(directory, name, advice)
   local fd <const>, path = uv.fs_mkstemp(("%s/%s%s"):format(directory, M.UNFINISHED, ("X"):rep(6)))
   if not fd then
-    error(("%s: cannot create a file: %s%s"):format(directory, files.reason(path), advice or ""), 0)
+    files.check(directory, nil, ("cannot create a file: %s%s"):format(files.reason(path), advice or ""))
   end
   local self <const> = setmetatable({ name = name, path = path, fd = fd }, File)
   program.remove_at_end(path, true)
