@@ -32,6 +32,7 @@ local function draw_config(seed)
     },
     snapshot_threshold = random(2) == 1 and 100000 or random(20, 200), sync_us = random(100, 8000),
     net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
+    snapshot_long_tail = seed % 2 * 100000, -- the tail must give way to the data
     deletions_max = 16, -- the ranges of deleted keys stay in the snapshot, so their number shrinks with the disk
   }
 end

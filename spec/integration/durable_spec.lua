@@ -14,7 +14,7 @@ describe("a node with a data directory", function()
   it("starts from its newest snapshot, and keeps its log and its directory small #long", function()
     local home <close> = directory.new()
     local data <const> = home.path .. "/n1"
-    local options <const> = { "--data", data, "--snapshot-threshold", "200", "--segment-bytes", "16384" }
+    local options <const> = { "--data", data, "--snapshot-threshold", "20", "--segment-bytes", "16384" }
     local node <close> = child.node(options, { host = own_address.HOST })
     local digest
     do
@@ -66,7 +66,7 @@ describe("a member that was down for a long time", function()
       for _, id in ipairs { "n1", "n2", "n3" } do
         own[id] = { data = kind ~= "in memory" and home.path .. "/" .. id or nil }
       end
-      local c <close> = nodes.cluster({ snapshot_threshold = 50, segment_bytes = 16384 }, own)
+      local c <close> = nodes.cluster({ snapshot_threshold = 5, segment_bytes = 16384 }, own)
       local leader, others = c:wait_leader()
       local away <const> = others[1]
       local writer = c:client(leader)

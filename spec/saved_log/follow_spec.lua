@@ -65,7 +65,7 @@ describe("--follow", function()
   end)
 
   it("reports a gap, takes an extra backup, and restores nothing inside the gap", function()
-    local w <close> = saved_log.world { snapshot_threshold = 1 }
+    local w <close> = saved_log.world { snapshot_threshold = 0 }
     w:follow()
     local before <const> = w:save(w.node:put("a", "1"))
     w:stop_following()

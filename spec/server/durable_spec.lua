@@ -124,12 +124,12 @@ describe("a node with a data directory", function()
   it("takes snapshots at the threshold, and deletes the log segments that the snapshots cover", function()
     local dir <close> = directory.new()
     do
-      local node <close> = node_on(dir, { snapshot_threshold = 20 })
+      local node <close> = node_on(dir, { snapshot_threshold = 5 })
       for i = 1, 300 do node:put("a", ("v"):rep(50) .. i) end
       local status
       wait_until(function()
         status = node.server:status()
-        local settled = status.last_applied - status.snapshot_index < 20 -- no other snapshot is due
+        local settled = status.last_applied - status.snapshot_index < 5 -- no other snapshot is due
         return settled and #dir:names "wal" < 10
       end)
       assert.is_true(status.first_index > 200)
@@ -138,7 +138,7 @@ describe("a node with a data directory", function()
       assert.matches(('"snapshot_index":%d,"snapshot_term":1,'):format(status.snapshot_index), body, 1, true)
       wait_until(function() return #dir:names "snap" == 1 end)
     end
-    local node <close> = node_on(dir, { snapshot_threshold = 20 })
+    local node <close> = node_on(dir, { snapshot_threshold = 5 })
     assert.equal(http.value_body(("v"):rep(50) .. 300, 3, 302), node:ask("GET /kv/a").body)
   end)
 

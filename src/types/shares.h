@@ -20,10 +20,11 @@ enum share_name {
   SHARE_RESULTS,     /* bytes for asynchronous writes and their results */
   SHARE_LOG,         /* bytes that the entries since the last snapshot need in memory */
   /* The last shares are caches. They get what the others leave, and report no use. */
-  SHARE_HISTORY,  /* bytes of changes, and as many of the entries that these have replaced */
-  SHARE_LOG_CACHE /* bytes of durable entries */
+  SHARE_HISTORY,   /* bytes of changes, and as many of the entries that these have replaced */
+  SHARE_LOG_CACHE, /* bytes of durable entries */
+  SHARE_LOG_TAIL   /* bytes that the entries of the long tail need in memory (struct raft_node_snapshots) */
 };
-enum { SHARES = SHARE_LOG_CACHE + 1, SHARES_FIRST_CACHE = SHARE_HISTORY };
+enum { SHARES = SHARE_LOG_TAIL + 1, SHARES_FIRST_CACHE = SHARE_HISTORY };
 
 struct share {
   uint64_t used;

@@ -108,7 +108,10 @@ static void finish_log(struct call *call, struct gate_state *state) {
   else /* the last entry of an idle cluster can be large, and the digest is a better check */
     buffer_append_le(&body, 0, 1);
   const struct applied_span span = {SPAN_FIRST, after + 1, last, BODY_BYTES_MAX};
-  if (after < last && dkv_read_applied(api->dkv, span, append_entry, &body) != STATUS_OK)
+  const enum status status = after < last ? dkv_read_applied(api->dkv, span, append_entry, &body) : STATUS_OK;
+  if (status == STATUS_OVERLOADED)
+    api_write_error(api, call->exchange, ERR_OVERLOADED, "this node is still reading its log after a start; try again");
+  else if (status != STATUS_OK)
     api_write_error(api, call->exchange, ERR_COMPACTED, "after: this node no longer has the next entry");
   else
     http_exchange_reply(call->exchange, 200, API_RAW, api_headers(api, stats.last_applied, API_NOSNIFF),

@@ -46,9 +46,10 @@ static void run(struct raft_work *work) {
 
 /* ---- loop thread ---- */
 
-/* Returns the lowest index for which the entries after it, up to `last`, have at most `bytes_max` bytes. */
-static uint64_t start_of_tail(struct log_store *log, uint64_t last, uint64_t bytes_max) {
+/* Returns the lowest index for which the entries after it, up to `last`, are within both limits. */
+static uint64_t start_of_tail(struct log_store *log, uint64_t last, uint64_t count_max, uint64_t bytes_max) {
   uint64_t low = log->ops->first_index(log) - 1, high = last;
+  if (last - low > count_max) low = last - count_max;
   while (low < high) {
     uint64_t middle = low + (high - low) / 2;
     if (log->ops->bytes(log, middle + 1, last) > bytes_max)
@@ -67,9 +68,29 @@ static bool needs_covered_space(const struct raft_context *context) {
          storage->ops->is_short(storage, context->last_applied);
 }
 
+static void remove_until(struct raft_context *context, uint64_t index) {
+  struct log_store *log = context->storage->log;
+  if (context->failed || index < log->ops->first_index(log)) return;
+  if (log->ops->truncate_prefix(log, index) != STATUS_OK) raft_context_fail(context);
+  context->metrics.snapshots.cut++;
+}
+
+/* Shortens the long tail to its limits, which fall when memory becomes short. */
+static void cut_long_tail(struct snapshot_taker *taker) {
+  struct raft_context *context = taker->context;
+  const struct raft_node_snapshots *options = &context->options.snapshots;
+  struct log_store *log = context->storage->log;
+  const uint64_t first = log->ops->first_index(log), covered = context->snapshot.index;
+  if (first > taker->long_tail_until) return;
+  if (covered - first < options->long_tail && log->ops->bytes(log, first, covered) <= options->long_tail_bytes) return;
+  const uint64_t start = start_of_tail(log, covered, options->long_tail, options->long_tail_bytes);
+  remove_until(context, start < taker->long_tail_until ? start : taker->long_tail_until);
+}
+
 /* Removes the entries that the newest snapshot covers. Unless disk space is low, these entries are kept:
  * - the last covered entries (`tail`)
- * - the entries that other members need in order to catch up */
+ * - the entries that other members need in order to catch up
+ * - the long tail */
 static void cut_log(struct snapshot_taker *taker) {
   struct raft_context *context = taker->context;
   const struct raft_node_snapshots *options = &context->options.snapshots;
@@ -77,21 +98,26 @@ static void cut_log(struct snapshot_taker *taker) {
   uint64_t covered = context->snapshot.index;
   taker->kept_until = 0;
   if (context->failed || covered < log->ops->first_index(log)) return;
-  uint64_t index = covered > options->tail ? covered - options->tail : 0;
-  uint64_t start = start_of_tail(log, covered, options->tail_bytes);
-  if (index < start) index = start;
+  uint64_t index = start_of_tail(log, covered, options->tail, options->tail_bytes);
   uint64_t needed = snapshot_sender_needed_after(taker->sender);
   if (needs_covered_space(context)) {
     index = covered;
+    remove_until(context, covered);
   } else if (needed < index) {
     taker->kept_until = index;
     index = needed;
   }
   uint64_t damaged = context->storage->ops->damaged_until(context->storage);
-  if (index < damaged) index = damaged < covered ? damaged : covered;
-  if (index < log->ops->first_index(log)) return;
-  if (log->ops->truncate_prefix(log, index) != STATUS_OK) raft_context_fail(context);
-  context->metrics.snapshots.cut++;
+  remove_until(context, damaged < covered ? damaged : covered);
+  taker->long_tail_until = index;
+  cut_long_tail(taker);
+  const uint64_t cheaper = start_of_tail(log, covered, UINT64_MAX, context->snapshot_bytes);
+  context->snapshot_sent_until = cheaper < index ? cheaper : index;
+}
+
+void snapshot_taker_note_tail(struct snapshot_taker *taker, bool is_unread) {
+  if (taker->context->tail_is_unread && !is_unread) cut_log(taker);
+  taker->context->tail_is_unread = is_unread;
 }
 
 static void set_newest(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes) {
@@ -133,6 +159,7 @@ static void give_up(struct snapshot_taker *taker) {
     LOG_WARN("raft", "snapshot_failed", LOG_U64("index", taker->mark.index), LOG_STR("why", taker->err.text));
   taker->failure_logged = true;
   taker->retry_ms = taker->context->now_ms + snapshot_retry_wait_ms(taker->bytes, &taker->failures);
+  if (taker->status == STATUS_DISK_FULL) remove_until(taker->context, taker->long_tail_until);
   if (taker->status == STATUS_IO) raft_context_fail(taker->context);
 }
 
@@ -294,6 +321,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (is_automatic) storage->ops->reserve(storage, reserve_bytes(taker));
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || needs_covered_space(context)) cut_log(taker);
+  cut_long_tail(taker);
   repair(taker);
   bool awaits_space = snapshot_sender_frees_space(taker->sender);
   if (awaits_space) taker->freed_ms = context->now_ms + NODE_RETRY_MS_MIN;

@@ -3,7 +3,8 @@
  * When the log has grown enough, the state machine provides an immutable view of its state. A worker thread writes
  * this view to a file, while the node continues to work. While clients write, the snapshot pauses between its pieces
  * (base/pace.h). When the file is durable, the storage records the snapshot. Only then does the node remove the
- * covered log entries. It keeps the last of these entries for members that were unreachable for a short time.
+ * covered log entries. It keeps the last of these entries for members that were unreachable for a short time, and a
+ * longer tail for continuous backups. The long tail gives way as soon as memory or disk space is short.
  *
  * A snapshot also repairs damage (raft/health/damage.h), whatever the thresholds are. It replaces a damaged file of the
  * same index, and lets the node remove the damaged part of the log, with no tail.
@@ -27,6 +28,7 @@ struct snapshot_taker {
   uint64_t measured_index;   /* the applied index for which `measured_bytes` holds */
   uint64_t measured_bytes;   /* upper bound on the size of a snapshot at this index */
   uint64_t kept_until;       /* the last entry that is kept only for members that are catching up; 0: none */
+  uint64_t long_tail_until;  /* the entries up to this index are kept only as the long tail */
   uint64_t start_last_index; /* the last index of the log when the node started */
   uint64_t retry_ms;         /* the earliest time for the next snapshot */
   uint64_t repair_ms;        /* the earliest time for the next snapshot that is taken because of damage */
@@ -60,6 +62,8 @@ void snapshot_taker_init(struct snapshot_taker *taker, struct raft_context *cont
 void snapshot_taker_deinit(struct snapshot_taker *taker);
 /* Takes a snapshot and removes covered log entries when necessary. Call this once per turn. */
 void snapshot_taker_run(struct snapshot_taker *taker);
+/* Implements raft_node_note_tail. */
+void snapshot_taker_note_tail(struct snapshot_taker *taker, bool is_unread);
 /* Returns when a paused snapshot continues; UINT64_MAX: none is paused. */
 uint64_t snapshot_taker_deadline_ms(const struct snapshot_taker *taker);
 /* Implements raft_node_create_snapshot. */

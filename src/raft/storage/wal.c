@@ -48,6 +48,7 @@ uint64_t wal_segment_space(const struct wal *wal) {
 /* ---- spares ---- */
 
 uint64_t wal_covered(const struct wal *wal, const struct wal_state *state) {
+  if (wal->unread_count > 0) return 0;
   return wal->entries.base_index < state->snapshot_index ? wal->entries.base_index : state->snapshot_index;
 }
 
@@ -337,10 +338,19 @@ void wal_check_done(struct wal *wal) {
  *
  * The end of the comment in wal_format.h explains these steps, and what happens if the node crashes between them. */
 
+static void on_skipped(void *context, uint64_t file_bytes, const struct wal_head *head) {
+  struct wal *wal = context;
+  struct wal_segment *segment = wal_segments_add(&wal->segments, head, file_bytes);
+  segment->end = file_bytes;
+  segment->found = true;
+  wal->unread_count++;
+}
+
 static void on_head(void *context, const struct wal_name *file, uint64_t file_bytes, const struct wal_head *head) {
   struct wal *wal = context;
   (void)file;
-  if (wal->segments.count == 0) wal_entries_reset(&wal->entries, head->start.last_index, head->start.last_term);
+  if (wal->segments.count == wal->unread_count)
+    wal_entries_reset(&wal->entries, head->start.last_index, head->start.last_term);
   struct wal_segment *segment = wal_segments_add(&wal->segments, head, file_bytes);
   segment->end = WAL_HEAD_BYTES;
   segment->found = true;
@@ -356,17 +366,7 @@ static void on_batch(void *context, uint64_t sequence, uint64_t offset, const st
 static void on_record(void *context, uint64_t sequence, uint64_t offset, const struct wal_record *record,
                       const struct wal_state *state) {
   struct wal *wal = context;
-  if (record->type == WAL_RESET) wal_entries_reset(&wal->entries, record->index, record->term);
-  if (record->type == WAL_ENTRIES) {
-    wal_entries_cut(&wal->entries, record->index, record->term);
-    struct log_entry entry;
-    offset += WAL_ENTRIES_HEAD_BYTES;
-    for (struct bytes rest = record->entries, at = rest; log_entry_next(&rest, &entry); at = rest) {
-      size_t bytes = at.len - rest.len;
-      wal_entries_append(&wal->entries, sequence, offset, bytes_make(at.data, bytes));
-      offset += bytes;
-    }
-  }
+  wal_entries_replay(&wal->entries, sequence, offset, record);
   CHECK(wal->entries.last_index == state->last_index);
 }
 
@@ -396,8 +396,19 @@ static enum status start_segment(struct wal *wal, const struct wal_scan *scan, s
 
 static enum status recover(struct wal *wal, struct wal_scan *scan, struct error *err) {
   struct disk *disk = wal->disk;
-  const struct wal_visitor visitor = {.context = wal, .head = on_head, .batch = on_batch, .record = on_record};
+  struct wal_visitor visitor = {.context = wal,
+                                .skips_before = wal->options.skips_before,
+                                .skipped = on_skipped,
+                                .head = on_head,
+                                .batch = on_batch,
+                                .record = on_record};
   enum status status = wal_scan_run(disk, &visitor, scan, err);
+  if (status == STATUS_CORRUPT && wal->unread_count > 0) {
+    /* If the node crashed before it recorded its newest snapshot, the skipped entries only seem to be missing. */
+    wal_scan_deinit(scan);
+    visitor.skips_before = wal->segments.count = wal->unread_count = 0;
+    status = wal_scan_run(disk, &visitor, scan, err);
+  }
   if (status != STATUS_OK) return status;
   if (scan->verdict == WAL_TORN)
     LOG_WARN("wal", "torn_batch_cut", LOG_STR("file", scan->file.text), LOG_U64("offset", scan->offset),
@@ -430,6 +441,7 @@ enum status wal_open(struct disk *disk, const struct wal_options *options, const
   wal->segments.usual_bytes = options->segment_bytes;
   wal->segments.stride.clock_us = options->clock_us;
   wal->segments.ballast = disk->copies_on_write ? WAL_BALLAST_UNCHECKED : WAL_BALLAST_WHOLE;
+  wal->segments.measured_free_bytes = UINT64_MAX;
   wal->owner = *owner;
   prng_init(&wal->prng, options->seed);
   wal_entries_init(&wal->entries);
@@ -475,5 +487,6 @@ void wal_destroy(struct wal *wal) {
   if (wal->file != NULL) wal->disk->ops->close(wal->disk, wal->file);
   wal_segments_deinit(&wal->segments);
   wal_entries_deinit(&wal->entries);
+  wal_entries_deinit(&wal->tail_job.entries);
   free(wal);
 }

@@ -5,6 +5,7 @@
  *   wal_format.h    the files on the disk, their format, and what a crash at each step leaves
  *   wal.c           opens the log, collects records in batches, and writes the batches to the disk
  *   wal_store.c     turns the calls of the Raft node into records, and tells the node how much space is left
+ *   wal_tail.c      reads the old segments that a start has skipped
  *   wal_segments.h  manages the files of the log, and the free space on the disk
  *   ballast.h       keeps some space of a copy-on-write disk for the time when the disk is full
  *   wal_entries.h   finds log entries, in memory or on the disk
@@ -28,7 +29,7 @@
  *
  * All functions run on the loop thread, with these exceptions:
  *   - wal_open can run on any thread.
- *   - wal_job_run, wal_spare_job_run and wal_check_run run on other threads, and use only their job. */
+ *   - wal_job_run, wal_spare_job_run, wal_tail_run and wal_check_run run on other threads, and use only their job. */
 #ifndef KV_RAFT_STORAGE_WAL_H
 #define KV_RAFT_STORAGE_WAL_H
 
@@ -42,6 +43,7 @@ struct wal;
 struct wal_check;
 struct wal_job;
 struct wal_spare_job;
+struct wal_tail_job;
 
 enum {
   WAL_SEGMENT_BYTES_MIN = 4096,
@@ -61,6 +63,7 @@ struct wal_options {
   uint64_t segment_bytes;           /* usual size of a segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
   uint64_t cache_bytes_max;         /* maximum size of the durable entries that are kept in memory */
   uint64_t seed;                    /* seed for the random numbers in segments; should differ at each start */
+  uint64_t skips_before;            /* index of the newest snapshot, to skip the segments before it; 0: read all */
   bool records_end;                 /* the log writes LOG_END; versions without this file behave like `false` */
   struct snapshot_store *snapshots; /* the store that becomes wal_base(wal)->snapshots; kept; may be NULL */
   uint64_t (*clock_us)(void);       /* a monotonic clock to time syncs, which any thread may call; may be NULL */
@@ -106,6 +109,15 @@ void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces);
 /* Returns true and sets *out if the job must run again before wal_spare_job_done. Call this after each run. */
 bool wal_spare_job_continues(struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out);
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job);
+
+/* Returns whether the log has skipped segments at its start, and will get their entries from wal_tail_done. The first
+ * index of the log then decreases. Removing entries from the front of the log gives these segments up. */
+bool wal_tail_is_unread(const struct wal *wal);
+/* Returns the job that reads these segments, which belongs to the log; NULL if there are none, or the job has begun.
+ * It keeps at most `entries_max` covered entries. Call wal_tail_run on a worker thread, and then wal_tail_done. */
+struct wal_tail_job *wal_tail_begin(struct wal *wal, uint64_t entries_max);
+void wal_tail_run(struct wal_tail_job *job);
+void wal_tail_done(struct wal *wal);
 
 /* Returns a check of the files (wal_check.h), which belongs to the log. The owner should make one about every second:
  * it calls wal_check_run on a worker thread, and then wal_check_done. At most one check may exist at a time. */

@@ -47,7 +47,7 @@ static struct wal_slot **block_at(const struct wal_entries *entries, uint64_t nu
   return &entries->blocks[number & (entries->blocks_capacity - 1)];
 }
 
-static void add_block(struct wal_entries *entries) {
+static void reserve_block(struct wal_entries *entries) {
   uint64_t count = entries->next_block - entries->first_block;
   if (count == entries->blocks_capacity) {
     size_t capacity = count == 0 ? RING_MIN : (size_t)count * 2;
@@ -55,6 +55,10 @@ static void add_block(struct wal_entries *entries) {
                                   entries->first_block, entries->next_block);
     entries->blocks_capacity = capacity;
   }
+}
+
+static void add_block(struct wal_entries *entries) {
+  reserve_block(entries);
   *block_at(entries, entries->next_block++) = xmalloc(BLOCK_SLOTS * sizeof(struct wal_slot));
 }
 
@@ -122,6 +126,42 @@ void wal_entries_drop(struct wal_entries *entries, uint64_t index) {
   entries->base_index = index;
   if (entries->cached_from <= index) entries->cached_from = index + 1;
   free_blocks_before(entries, (index + 1) / BLOCK_SLOTS);
+}
+
+void wal_entries_replay(struct wal_entries *entries, uint64_t segment, uint64_t offset,
+                        const struct wal_record *record) {
+  if (record->type == WAL_RESET) wal_entries_reset(entries, record->index, record->term);
+  if (record->type != WAL_ENTRIES) return;
+  wal_entries_cut(entries, record->index, record->term);
+  struct log_entry entry;
+  offset += WAL_ENTRIES_HEAD_BYTES;
+  for (struct bytes rest = record->entries, at = rest; log_entry_next(&rest, &entry); at = rest) {
+    size_t bytes = at.len - rest.len;
+    wal_entries_append(entries, segment, offset, bytes_make(at.data, bytes));
+    offset += bytes;
+  }
+}
+
+void wal_entries_prepend(struct wal_entries *entries, struct wal_entries *older) {
+  const uint64_t last = entries->base_index;
+  /* If the index and the term match, so do all earlier entries (the log matching property). */
+  if (last <= older->base_index || last > older->last_index || slot_at(older, last)->term != entries->base_term) return;
+  const struct wal_slot *next = last < entries->last_index ? slot_at(entries, last + 1) : NULL;
+  const uint64_t shift = next == NULL ? 0 : next->end - next->bytes - slot_at(older, last)->end;
+  if (entries->first_block == entries->next_block) add_block(entries);
+  entries->base_index = older->base_index;
+  entries->base_term = older->base_term;
+  for (uint64_t index = older->base_index + 1; index <= last; index++) {
+    struct wal_slot *slot = slot_at(older, index);
+    slot->end += shift;
+    if (index / BLOCK_SLOTS == entries->first_block) *slot_at(entries, index) = *slot; /* both have this block */
+  }
+  while (entries->first_block > older->first_block) {
+    reserve_block(entries);
+    const uint64_t number = --entries->first_block;
+    *block_at(entries, number) = *block_at(older, number);
+    *block_at(older, number) = NULL;
+  }
 }
 
 void wal_entries_move(struct wal_entries *entries, uint64_t from, uint64_t offset, uint64_t to, uint64_t to_offset) {

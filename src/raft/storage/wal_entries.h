@@ -71,6 +71,12 @@ void wal_entries_append(struct wal_entries *entries, uint64_t segment, uint64_t 
 void wal_entries_cut(struct wal_entries *entries, uint64_t first, uint64_t term_before);
 /* Removes the entries up to `index`. */
 void wal_entries_drop(struct wal_entries *entries, uint64_t index);
+/* Applies a record that a scan has found at `offset` of a segment. */
+void wal_entries_replay(struct wal_entries *entries, uint64_t segment, uint64_t offset,
+                        const struct wal_record *record);
+/* Moves the entries of `older` that precede the first entry to the front. They must all be in segments. Does nothing
+ * unless `older` has the entry directly before the first one. Afterwards, `older` can only be freed. */
+void wal_entries_prepend(struct wal_entries *entries, struct wal_entries *older);
 /* Updates the positions of entries. Call this after the entries from `offset` on in segment `from` were copied to
  * `to_offset` in segment `to`. */
 void wal_entries_move(struct wal_entries *entries, uint64_t from, uint64_t offset, uint64_t to, uint64_t to_offset);

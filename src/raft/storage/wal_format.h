@@ -71,6 +71,7 @@
  *   - The log ends before the position in LOG_END.
  *   If none of these cases applies, an invalid batch at the end of the last segment is considered torn, and is ignored.
  *   Beyond the position in LOG_END, a damaged last batch cannot be distinguished from a torn one.
+ *   A node skips the segments that its snapshot covers, and reads them later (wal_tail.c).
  *
  * Then wal_open prepares the log for new writes:
  *

@@ -1,5 +1,6 @@
-/* The state of an open log, for wal.c and wal_store.c only. wal_store.c adds records, and keeps `now` and `entries` in
- * step with them. Only wal.c writes batches, and advances `submitted` and `durable`. wal.h names the threads. */
+/* The state of an open log, for wal.c, wal_store.c and wal_tail.c only. wal_store.c adds records, and keeps `now` and
+ * `entries` in step with them. Only wal.c writes batches, and advances `submitted` and `durable`. wal.h names the
+ * threads. */
 #ifndef KV_RAFT_STORAGE_WAL_INTERNAL_H
 #define KV_RAFT_STORAGE_WAL_INTERNAL_H
 
@@ -37,6 +38,18 @@ struct wal_job {
   struct error err;
 };
 
+/* A job that finds the entries in the segments first_sequence .. end_sequence - 1, which wal_open has skipped. */
+struct wal_tail_job {
+  struct disk *disk; /* NULL: the job has not begun */
+  uint64_t first_sequence;
+  uint64_t end_sequence;
+  uint64_t dropped_index; /* the entries up to this index are not wanted */
+  struct wal_entries entries;
+  uint64_t sequence; /* the segment that the job has entered last; 0: none */
+  enum status status;
+  struct error err;
+};
+
 struct wal {
   struct raft_storage base; /* must be the first member */
   struct stable_store stable;
@@ -51,6 +64,8 @@ struct wal {
   struct wal_state durable;
   struct wal_entries entries;
   struct wal_segments segments;
+  size_t unread_count; /* so many of the oldest segments are not in `entries` yet, and must not be removed */
+  struct wal_tail_job tail_job;
 
   /* The current segment. The next batch is written at `offset`. */
   struct disk_file *file; /* the open segment file; still the previous one while a job starts a new segment */

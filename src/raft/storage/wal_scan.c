@@ -17,6 +17,7 @@ struct reader {
   const struct wal_visitor *visitor;
   struct wal_scan *scan;
   struct error *err;
+  size_t skipped_count;
   /* These members belong to the current segment. */
   struct wal_head head;
   struct disk_file *file;
@@ -176,7 +177,7 @@ static enum status enter_segment(struct reader *reader, size_t at) {
   if (head->version != WAL_VERSION && !reader->visitor->reads_version_1)
     return damaged(reader, sequence, 0, "the segment belongs to a data directory of format 1");
   if (head->sequence != sequence) return damaged(reader, sequence, 0, "the head belongs to a different segment");
-  if (at == 0)
+  if (at == reader->skipped_count)
     scan->start = head->start;
   else if (head->previous_check != scan->end.check || !wal_state_equal(&head->start, &scan->end.state))
     return damaged(reader, sequence, 0, "the segment does not continue the previous one");
@@ -303,9 +304,35 @@ static enum status walk_whole(struct reader *reader, size_t at) {
   return status;
 }
 
-static enum status scan_segments(struct reader *reader) {
-  struct wal_scan *scan = reader->scan;
+/* Implements wal_visitor.skips_before. Stops at an invalid head, which the scan then reports. */
+static enum status skip_segments(struct reader *reader) {
+  const struct wal_scan *scan = reader->scan;
+  const struct wal_visitor *visitor = reader->visitor;
+  struct wal_head previous = {0};
+  uint64_t previous_bytes = 0;
   for (size_t i = 0; i < scan->segments_count; i++) {
+    const struct wal_name name = wal_name_of(WAL_FILE_SEGMENT, scan->segments[i]);
+    struct wal_head head;
+    uint64_t bytes;
+    enum status status = peek(reader, &name, &bytes, &head);
+    if (status != STATUS_OK) return status;
+    if (head.sequence != scan->segments[i] || head.version != WAL_VERSION) break;
+    if (i > 0) {
+      /* A segment that ends at index 0 can be removed at any time, so it could not be read later. */
+      if (head.start.last_index == 0 || head.start.last_index >= visitor->skips_before) break;
+      visitor->skipped(visitor->context, previous_bytes, &previous);
+      reader->skipped_count = i;
+    }
+    previous = head;
+    previous_bytes = bytes;
+  }
+  return STATUS_OK;
+}
+
+/* Reads the segments before the position `end` in scan->segments. */
+static enum status scan_segments(struct reader *reader, size_t end) {
+  struct wal_scan *scan = reader->scan;
+  for (size_t i = reader->skipped_count; i < end; i++) {
     bool last = i + 1 == scan->segments_count;
     enum status status = enter_segment(reader, i);
     if (status == STATUS_OK) status = last ? walk_batches(reader, NULL) : walk_whole(reader, i);
@@ -314,8 +341,6 @@ static enum status scan_segments(struct reader *reader) {
     reader->file = NULL;
     if (status != STATUS_OK) return status;
   }
-  if (scan->segments_count > 0 && scan->start.last_index > scan->end.state.snapshot_index)
-    return damaged(reader, scan->segments[0], 0, "entries between the newest snapshot and this segment are missing");
   return STATUS_OK;
 }
 
@@ -347,11 +372,25 @@ enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, s
     return error_set(err, status, "%s", why.text);
   status = find_files(&reader);
   if (status == STATUS_NOT_FOUND && scan->segments_count == 0 && durable.sequence != 0) status = STATUS_OK;
-  if (status == STATUS_OK) status = scan_segments(&reader);
+  if (status == STATUS_OK && reader.visitor->skips_before > 0) status = skip_segments(&reader);
+  if (status == STATUS_OK) status = scan_segments(&reader, scan->segments_count);
+  if (status == STATUS_OK && scan->segments_count > 0 && scan->start.last_index > scan->end.state.snapshot_index)
+    status = damaged(&reader, scan->segments[0], 0, "entries between the newest snapshot and this segment are missing");
   if (status == STATUS_OK) {
     status = compare_end(&reader, durable);
     scan->contradicts_end = status != STATUS_OK && scan->segments_count > 0;
   }
+  buffer_deinit(&reader.window);
+  return status;
+}
+
+enum status wal_scan_range(struct disk *disk, const struct wal_visitor *visitor, uint64_t first, uint64_t end,
+                           struct wal_scan *scan, struct error *err) {
+  *scan = (struct wal_scan){.verdict = WAL_EMPTY};
+  for (uint64_t sequence = first; sequence <= end; sequence++)
+    scan->segments = add(scan->segments, &scan->segments_count, sizeof scan->segments[0], sequence);
+  struct reader reader = {.disk = disk, .visitor = visitor, .scan = scan, .err = err};
+  enum status status = scan_segments(&reader, scan->segments_count - 1);
   buffer_deinit(&reader.window);
   return status;
 }

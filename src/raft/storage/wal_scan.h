@@ -35,7 +35,7 @@ struct wal_scan {
   uint64_t offset;
   uint64_t cut_bytes;          /* TORN: size of the incomplete batch */
   const char *what;            /* DAMAGED: a static error message */
-  struct wal_state start;      /* state of the log at the beginning of the first segment */
+  struct wal_state start;      /* state of the log at the beginning of the first segment that was read */
   struct wal_position end;     /* end of the log, in the last segment; `check` is 0 if the log is empty */
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
   struct buffer tail;          /* owned; payload of the last batch, unless the batch is a seal */
@@ -53,6 +53,10 @@ struct wal_scan {
 struct wal_visitor {
   void *context;
   bool reads_version_1; /* false: a segment of version 1 counts as damaged, because a node cannot continue it */
+  /* If this is not 0, the scan skips the oldest segments whose entries are all before this index, as if they were
+   * removed. It reads only their heads, and passes these to `skipped`. */
+  uint64_t skips_before;
+  void (*skipped)(void *context, uint64_t file_bytes, const struct wal_head *head);
   void (*head)(void *context, const struct wal_name *file, uint64_t file_bytes, const struct wal_head *head);
   void (*batch)(void *context, uint64_t sequence, uint64_t offset, const struct wal_batch_head *batch);
   /* `offset` is the position of the record. `state` is the state of the log after the record. */
@@ -65,6 +69,9 @@ struct wal_visitor {
  * advice. */
 enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, struct wal_scan *scan,
                          struct error *err);
+/* Scans only the segments first .. end - 1, like wal_scan_run. The segment `end` must exist. The log may be open. */
+enum status wal_scan_range(struct disk *disk, const struct wal_visitor *visitor, uint64_t first, uint64_t end,
+                           struct wal_scan *scan, struct error *err);
 void wal_scan_deinit(struct wal_scan *scan);
 
 #endif

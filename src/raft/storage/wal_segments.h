@@ -125,10 +125,11 @@ struct wal_segments {
   uint64_t announced_bytes; /* size of the spare for entries that want_space has announced (storage.h); 0: none */
   struct disk_budget budget;
   uint64_t reserve_bytes;
-  uint64_t left_bytes; /* disk space for more spares after the last job */
-  bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */
-  bool must_replace;   /* the last job has found spares in the way, so the next one removes the smallest */
-  bool must_leave;     /* the only segment is in the way of announced entries, and its successor is ready */
+  uint64_t measured_free_bytes; /* the free space at the last regular measurement; UINT64_MAX: unknown */
+  uint64_t left_bytes;          /* disk space for more spares after the last job */
+  bool disk_full;               /* the last job found no disk space, so the next attempt waits for a retry */
+  bool must_replace;            /* the last job has found spares in the way, so the next one removes the smallest */
+  bool must_leave;              /* the only segment is in the way of announced entries, and its successor is ready */
 
   bool blocks_batch;  /* a job for the oldest batch has found no space, and this batch is still not durable */
   bool batch_refused; /* the disk has refused the oldest batch, which is still not durable */

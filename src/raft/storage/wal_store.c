@@ -155,6 +155,7 @@ static enum status log_truncate_prefix(struct log_store *store, uint64_t index) 
   if (wal->failed) return STATUS_IO;
   if (index > wal->now.last_index) return STATUS_NOT_FOUND;
   wal_entries_drop(&wal->entries, index);
+  wal->unread_count = 0;
   wal_keep_spares(wal, false);
   return STATUS_OK;
 }
@@ -165,6 +166,7 @@ static enum status log_reset(struct log_store *store, uint64_t index, uint64_t t
   if (index <= wal->now.snapshot_index || index == UINT64_MAX || term > RAFT_TERM_MAX) return STATUS_INVALID;
   wal_put_mark(wal_records(wal), WAL_RESET, index, term);
   wal_entries_reset(&wal->entries, index, term);
+  wal->unread_count = 0;
   wal->now.last_index = wal->now.snapshot_index = index;
   wal->now.last_term = wal->now.snapshot_term = term;
   return STATUS_OK;
@@ -243,11 +245,11 @@ static bool storage_want_space(struct raft_storage *base, uint64_t bytes) {
 }
 
 /* Covered segments are removed only once the record of their snapshot is durable. Behind a batch for which the disk has
- * no space, that record frees nothing. */
+ * no space, that record frees nothing. The tail counts as free, because storage_is_short makes the node remove it. */
 static bool storage_full(struct raft_storage *base) {
   const struct wal *wal = wal_of(base);
   const struct wal_state *state = wal->segments.blocks_batch ? &wal->durable : &wal->now;
-  return wal_disk_full(wal) && !wal_segments_gives_back(&wal->segments, wal_covered(wal, state));
+  return wal_disk_full(wal) && !wal_segments_gives_back(&wal->segments, state->snapshot_index);
 }
 
 static void storage_reserve(struct raft_storage *base, uint64_t bytes) {
@@ -262,6 +264,7 @@ uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snaps
                                      wal_segments_bytes_until(segments, 0, wal->now.snapshot_index),
                                      wal->now.snapshot_index, snapshot_bytes};
   disk_budget_update(&segments->budget, usage, &demand);
+  if (!usage.is_outdated) segments->measured_free_bytes = usage.total_bytes > 0 ? usage.free_bytes : UINT64_MAX;
   if (segments->reserve_bytes == 0) storage_reserve(&wal->base, snapshot_bytes); /* for the first spare after a start */
   return segments->budget.snapshot_bytes_max;
 }
@@ -288,6 +291,10 @@ static bool storage_is_short(struct raft_storage *base, uint64_t index) {
   if (index > wal->now.snapshot_index && wal_segments_gives_back(&wal->segments, wal_covered(wal, &wal->now)))
     return false;
   uint64_t bytes = wal_segments_bytes_until(&wal->segments, wal_covered(wal, &wal->now), index);
+  /* Removing the tail costs nothing. It must also go if another program fills the disk while the log makes no spare. */
+  if (index <= wal->now.snapshot_index && bytes > 0)
+    return wal_disk_full(wal) || bytes / 2 > surely_left(&wal->segments) ||
+           bytes / 2 + wal->segments.reserve_bytes > wal->segments.measured_free_bytes;
   return bytes / 2 > surely_left(&wal->segments) &&
          (bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE || is_blocked(&wal->segments));
 }

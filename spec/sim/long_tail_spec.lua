@@ -1,0 +1,127 @@
+-- Tests the long tail: the entries that a node keeps for continuous backups, although its snapshot covers them.
+local etcd = require "spec.support.etcd"
+
+local TAIL <const> = 300
+
+local function start(nodes, config)
+  config = config or {}
+  config.nodes, config.segment_bytes, config.snapshot_tail = nodes, 8192, 0
+  config.snapshot_long_tail = config.snapshot_long_tail or TAIL
+  return etcd.cluster(config)
+end
+
+local function value_of(number)
+  return ("%10d"):format(number):rep(20)
+end
+
+-- Writes values of 200 bytes to `keys` keys in turn.
+local function write(c, count, keys)
+  for i = 1, count do
+    assert.equal(200, c:ask(("PUT /kv/%d?raw"):format(i % keys), value_of(i)).status)
+  end
+end
+
+local function snapshot(c, n)
+  c:run(100)
+  assert.equal(200, c:ask("POST /snapshot", nil, { node = n }).status)
+  c:run(500)
+end
+
+local function tail_of(c, n)
+  local status <const> = c.world:status(n)
+  return status.snapshot_index + 1 - status.first_index
+end
+
+local function restart(c, n)
+  assert(c.world:restart(n))
+  c:run(2000)
+end
+
+local function oldest_segment(c, n)
+  local oldest
+  for name in pairs(c.world:files(n)) do
+    if name:find "^wal/%x+%.wal$" and (not oldest or name < oldest) then oldest = name end
+  end
+  return oldest
+end
+
+describe("the long tail", function()
+  it("stays on the leader and on its followers #long", function()
+    local c <close> = start(3)
+    write(c, 400, 1)
+    for n = 1, 3 do
+      snapshot(c, n)
+      assert.equal(TAIL, tail_of(c, n))
+    end
+  end)
+
+  it("is read only after a start, and readers are told to wait for it #long", function()
+    local c <close> = start(1)
+    write(c, 600, 1)
+    snapshot(c, 1)
+    local first, last = c.world:status(1).first_index, c.world:status(1).last_index
+    local entries <const> = c.world:raft_log(1, first, last)
+    c.world:crash(1)
+    assert(c.world:restart(1))
+    assert.is_true(tail_of(c, 1) < TAIL // 4)
+    local statuses <const> = {}
+    assert(c.world:run(2000, function() return c.world:leader() end))
+    repeat
+      local status <const> = c:ask("GET /backup/log?after=" .. first - 1).status
+      statuses[status] = true
+    until status ~= 503
+    assert.same({ [200] = true, [503] = true }, statuses)
+    assert.equal(TAIL, tail_of(c, 1))
+    assert.same(entries, c.world:raft_log(1, first, last))
+  end)
+
+  it("is given up if it is damaged, and the node starts #long", function()
+    local c <close> = start(1)
+    write(c, 200, 1)
+    snapshot(c, 1)
+    c.world:crash(1)
+    local damaged <const> = oldest_segment(c, 1)
+    c.world:damage(1, damaged, "cut")
+    restart(c, 1)
+    assert.matches("segment_damaged", c.world:log(1))
+    assert.is_nil(c.world:files(1)[damaged])
+    assert.equal(value_of(200), c:ask("GET /kv/0?raw").body)
+  end)
+
+  it("gives way when another program fills the disk of an idle node #long", function()
+    local c <close> = start(1)
+    write(c, 400, 1)
+    snapshot(c, 1)
+    c.world:set_free_space(1, 10000)
+    c:run(1500)
+    assert.equal(0, tail_of(c, 1))
+    write(c, 100, 1)
+  end)
+
+  it("gives way when memory becomes short #long", function()
+    local c <close> = start(1, { snapshot_long_tail = 100000 })
+    write(c, 9000, 1)
+    snapshot(c, 1)
+    assert.equal(1, c.world:status(1).first_index)
+    c.world:set_memory(1, 24 << 20)
+    c:run(1500)
+    assert.equal((256 << 10) // 32, tail_of(c, 1))
+  end)
+
+  for _, row in ipairs { { "is smaller", 10, true }, { "is larger", 1000, false } } do
+    it(("is %s to a lagging member if the snapshot %s #long"):format(row[3] and "not sent" or "sent", row[1]), function()
+      local c <close> = start(3)
+      write(c, row[2], row[2])
+      c.world:crash(c.follower)
+      write(c, 200, 10)
+      c:run(3000)
+      for n = 1, 3 do
+        if n ~= c.follower then snapshot(c, n) end
+      end
+      restart(c, c.follower)
+      local status <const> = c.world:status(c.follower)
+      assert.equal(c.world:status(c.world:leader()).last_applied, status.last_applied)
+      assert.equal(row[3], status.snapshot_index > 0)
+    end)
+  end
+end)
