@@ -6,7 +6,7 @@ local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
 local options <const> = {
-  nodes = 3, timeout = "60s", needs = { "transfer" }, config = { snapshot_threshold = 100, segment_bytes = 16384 },
+  nodes = 3, timeout = "60s", needs = { "transfer" }, config = { snapshot_threshold = 20, segment_bytes = 16384 },
 }
 
 kv.scenario("a follower that lacks removed log entries gets a snapshot", options, function(c)

@@ -76,7 +76,7 @@ local function options(config)
   return { nodes = 3, timeout = "2m", needs = { "net.bandwidth" }, config = config }
 end
 
-kv.scenario("a snapshot crosses a slow link once", options { snapshot_threshold = 5 }, function(c)
+kv.scenario("a snapshot crosses a slow link once", options { snapshot_threshold = 0 }, function(c)
   catch_up(c, true)
 end)
 

@@ -41,9 +41,9 @@ local WRITES_FEW <const> = 5
 local KEYS <const> = 5
 local VALUE <const> = ("v"):rep(300)
 local SEGMENT_BYTES <const> = 4096
-local SNAPSHOT_THRESHOLD <const> = 20
+local SNAPSHOT_WRITES <const> = 20 -- the test requests each snapshot, because only a threshold of 0 keeps no tail
 local LARGE_VALUE <const> = ("v"):rep(12500) -- the value of a large write: more than 3 * SEGMENT_BYTES
-local IS_LARGE <const> = { [2] = true, [SNAPSHOT_THRESHOLD + 1] = true }
+local IS_LARGE <const> = { [2] = true, [SNAPSHOT_WRITES + 1] = true }
 local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 
 -- A starting node turns a spare segment into a new segment with the first three of these disk calls, or with all five
@@ -62,7 +62,7 @@ local function command_of(self)
   return {
     process.self(), "--id", "n1", "--listen", own_address.ANY_PORT,
     "--enable-faults", "--data", data_of(self), "--segment-bytes", tostring(self.segment_bytes),
-    "--snapshot-threshold", tostring(SNAPSHOT_THRESHOLD), "--log-level", "warn",
+    "--snapshot-threshold", "0", "--log-level", "warn",
   }
 end
 
@@ -106,6 +106,7 @@ function Case:write()
   if not acknowledged(self.client:put(write.key, write.value, { seq = write.seq })) then return false end
   self.expected[write.key] = write.value
   self.pending = nil
+  if write.seq % SNAPSHOT_WRITES == 0 then self.client:http("POST", "/snapshot") end -- the node can die meanwhile
   return true
 end
 
@@ -121,7 +122,7 @@ function Case:write_until_it_dies()
   local child <const> = self.child
   for _ = 1, WRITES_MAX do
     if not self:write() then break end
-    if self.reused and self.seq == SNAPSHOT_THRESHOLD then self:wait_reused() end
+    if self.reused and self.seq == SNAPSHOT_WRITES then self:wait_reused() end
   end
   -- If the last write was not acknowledged, the node must have killed itself.
   if self.pending then task.wait_until(function() return child.exit_status end, END_MS) end
