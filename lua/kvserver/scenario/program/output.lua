@@ -1,5 +1,7 @@
 --- The output of a program. It goes to the recording line by line, and to a file of the report as it is.
+local arguments = require "kvserver.base.arguments"
 local excerpt = require "kvserver.scenario.program.excerpt"
+local files = require "kvserver.base.files"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -45,9 +47,13 @@ local function record_lines(self, stream, bytes)
 end
 
 local function append_to_file(self, bytes)
-  local file <close> = self.bytes <= FILE_BYTES_MAX and self.path and io.open(self.path, "ab") or nil
+  local is_wanted <const> = self.path and not self.has_write_error and self.bytes <= FILE_BYTES_MAX
   self.bytes = self.bytes + #bytes
-  if file then file:write(bytes, self.bytes > FILE_BYTES_MAX and "\n(the rest of the output is left out)\n" or "") end
+  if not is_wanted then return end
+  local ending <const> = self.bytes > FILE_BYTES_MAX and "\n(the rest of the output is left out)\n" or ""
+  local ok <const>, why <const> = pcall(files.write, self.path, bytes .. ending, "ab")
+  self.has_write_error = not ok
+  if not ok then arguments.warn("the report lacks output of a program: " .. why) end
 end
 
 --- Adds what the program has written.

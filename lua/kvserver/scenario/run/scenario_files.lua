@@ -102,7 +102,8 @@ function M.list(folder)
   local scenarios <const>, others <const> = {}, {}
   for _, name in ipairs(files.names(folder)) do
     local path <const> = folder:gsub("/+$", "") .. "/" .. name
-    if name:find "^[^.].*%.lua$" and (is_file(path) or not uv.fs_stat(path)) then
+    local about <const> = uv.fs_stat(path) -- after an error, the file is listed, so that its run reports the error
+    if name:find "^[^.].*%.lua$" and (not about or about.type == "file") then
       table.insert((not loadfile(path) or M.is_scenario_file(path)) and scenarios or others, path)
     end
   end
