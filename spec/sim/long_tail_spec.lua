@@ -14,10 +14,10 @@ local function value_of(number)
   return ("%10d"):format(number):rep(20)
 end
 
--- Writes values of 200 bytes to `keys` keys in turn.
-local function write(c, count, keys)
+-- Writes values of 200 bytes to one key.
+local function write(c, count)
   for i = 1, count do
-    assert.equal(200, c:ask(("PUT /kv/%d?raw"):format(i % keys), value_of(i)).status)
+    assert.equal(200, c:ask("PUT /kv/0?raw", value_of(i)).status)
   end
 end
 
@@ -48,7 +48,7 @@ end
 describe("the long tail", function()
   it("stays on the leader and on its followers #long", function()
     local c <close> = start(3)
-    write(c, 400, 1)
+    write(c, 400)
     for n = 1, 3 do
       snapshot(c, n)
       assert.equal(TAIL, tail_of(c, n))
@@ -57,7 +57,7 @@ describe("the long tail", function()
 
   it("is read only after a start, and readers are told to wait for it #long", function()
     local c <close> = start(1)
-    write(c, 600, 1)
+    write(c, 600)
     snapshot(c, 1)
     local first, last = c.world:status(1).first_index, c.world:status(1).last_index
     local entries <const> = c.world:raft_log(1, first, last)
@@ -77,7 +77,7 @@ describe("the long tail", function()
 
   it("is given up if it is damaged, and the node starts #long", function()
     local c <close> = start(1)
-    write(c, 200, 1)
+    write(c, 200)
     snapshot(c, 1)
     c.world:crash(1)
     local damaged <const> = oldest_segment(c, 1)
@@ -90,17 +90,17 @@ describe("the long tail", function()
 
   it("gives way when another program fills the disk of an idle node #long", function()
     local c <close> = start(1)
-    write(c, 400, 1)
+    write(c, 400)
     snapshot(c, 1)
     c.world:set_free_space(1, 10000)
     c:run(1500)
     assert.equal(0, tail_of(c, 1))
-    write(c, 100, 1)
+    write(c, 100)
   end)
 
   it("gives way when memory becomes short #long", function()
     local c <close> = start(1, { snapshot_long_tail = 100000 })
-    write(c, 9000, 1)
+    write(c, 9000)
     snapshot(c, 1)
     assert.equal(1, c.world:status(1).first_index)
     c.world:set_memory(1, 24 << 20)
@@ -108,20 +108,18 @@ describe("the long tail", function()
     assert.equal((256 << 10) // 32, tail_of(c, 1))
   end)
 
-  for _, row in ipairs { { "is smaller", 10, true }, { "is larger", 1000, false } } do
-    it(("is %s to a lagging member if the snapshot %s #long"):format(row[3] and "not sent" or "sent", row[1]), function()
-      local c <close> = start(3)
-      write(c, row[2], row[2])
-      c.world:crash(c.follower)
-      write(c, 200, 10)
-      c:run(3000)
-      for n = 1, 3 do
-        if n ~= c.follower then snapshot(c, n) end
-      end
-      restart(c, c.follower)
-      local status <const> = c.world:status(c.follower)
-      assert.equal(c.world:status(c.world:leader()).last_applied, status.last_applied)
-      assert.equal(row[3], status.snapshot_index > 0)
-    end)
-  end
+  it("is not sent to a lagging member, which gets the snapshot #long", function()
+    local c <close> = start(3)
+    c.world:crash(c.follower)
+    write(c, 200)
+    c:run(3000)
+    for n = 1, 3 do
+      if n ~= c.follower then snapshot(c, n) end
+    end
+    assert.equal(1, c.world:status(c.leader).first_index)
+    restart(c, c.follower)
+    local status <const> = c.world:status(c.follower)
+    assert.equal(c.world:status(c.leader).last_applied, status.last_applied)
+    assert.is_true(status.snapshot_index > 200)
+  end)
 end)

@@ -44,8 +44,8 @@ void storage_reset_starts(struct storage *storage);
 /* Starts the threads that write the log. Call this function and all functions below on the loop thread. */
 void storage_start(struct storage *storage, struct io_loop *loop);
 struct raft_storage *storage_base(struct storage *storage);
-/* Reads the segments that the start has skipped, in the background, once `last_applied` shows that the node has replayed
- * its log. Keeps at most `entries_max` of their entries. Returns true until it has ended. Call this in each turn. */
+/* Reads the segments that the start has skipped, in the background, once `last_applied` shows that the node has
+ * replayed its log. Keeps at most `entries_max` entries. Returns true until it has ended. Call this in each turn. */
 bool storage_read_tail(struct storage *storage, uint64_t last_applied, uint64_t entries_max);
 /* Sets *number and *last_index for the next completed sync. Returns false if there is none. At the end of each turn,
  * call this function until it returns false. */

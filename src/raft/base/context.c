@@ -69,7 +69,7 @@ void raft_context_refuse(struct raft_context *context, const char *format, ...) 
 uint64_t raft_context_first_sent(const struct raft_context *context) {
   struct log_store *log = context->storage->log;
   const uint64_t first = log->ops->first_index(log);
-  return first > context->snapshot_sent_until ? first : context->snapshot_sent_until + 1;
+  return first > context->long_tail_until ? first : context->long_tail_until + 1;
 }
 
 uint64_t raft_context_log_bytes(const struct raft_context *context, uint64_t first, uint64_t last) {

@@ -76,15 +76,14 @@ static void remove_until(struct raft_context *context, uint64_t index) {
 }
 
 /* Shortens the long tail to its limits, which fall when memory becomes short. */
-static void cut_long_tail(struct snapshot_taker *taker) {
-  struct raft_context *context = taker->context;
+static void cut_long_tail(struct raft_context *context) {
   const struct raft_node_snapshots *options = &context->options.snapshots;
   struct log_store *log = context->storage->log;
   const uint64_t first = log->ops->first_index(log), covered = context->snapshot.index;
-  if (first > taker->long_tail_until) return;
+  if (first > context->long_tail_until) return;
   if (covered - first < options->long_tail && log->ops->bytes(log, first, covered) <= options->long_tail_bytes) return;
   const uint64_t start = start_of_tail(log, covered, options->long_tail, options->long_tail_bytes);
-  remove_until(context, start < taker->long_tail_until ? start : taker->long_tail_until);
+  remove_until(context, start < context->long_tail_until ? start : context->long_tail_until);
 }
 
 /* Removes the entries that the newest snapshot covers. Unless disk space is low, these entries are kept:
@@ -109,10 +108,8 @@ static void cut_log(struct snapshot_taker *taker) {
   }
   uint64_t damaged = context->storage->ops->damaged_until(context->storage);
   remove_until(context, damaged < covered ? damaged : covered);
-  taker->long_tail_until = index;
-  cut_long_tail(taker);
-  const uint64_t cheaper = start_of_tail(log, covered, UINT64_MAX, context->snapshot_bytes);
-  context->snapshot_sent_until = cheaper < index ? cheaper : index;
+  context->long_tail_until = index;
+  cut_long_tail(context);
 }
 
 void snapshot_taker_note_tail(struct snapshot_taker *taker, bool is_unread) {
@@ -159,7 +156,7 @@ static void give_up(struct snapshot_taker *taker) {
     LOG_WARN("raft", "snapshot_failed", LOG_U64("index", taker->mark.index), LOG_STR("why", taker->err.text));
   taker->failure_logged = true;
   taker->retry_ms = taker->context->now_ms + snapshot_retry_wait_ms(taker->bytes, &taker->failures);
-  if (taker->status == STATUS_DISK_FULL) remove_until(taker->context, taker->long_tail_until);
+  if (taker->status == STATUS_DISK_FULL) remove_until(taker->context, taker->context->long_tail_until);
   if (taker->status == STATUS_IO) raft_context_fail(taker->context);
 }
 
@@ -321,7 +318,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (is_automatic) storage->ops->reserve(storage, reserve_bytes(taker));
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || needs_covered_space(context)) cut_log(taker);
-  cut_long_tail(taker);
+  cut_long_tail(context);
   repair(taker);
   bool awaits_space = snapshot_sender_frees_space(taker->sender);
   if (awaits_space) taker->freed_ms = context->now_ms + NODE_RETRY_MS_MIN;

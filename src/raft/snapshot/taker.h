@@ -28,7 +28,6 @@ struct snapshot_taker {
   uint64_t measured_index;   /* the applied index for which `measured_bytes` holds */
   uint64_t measured_bytes;   /* upper bound on the size of a snapshot at this index */
   uint64_t kept_until;       /* the last entry that is kept only for members that are catching up; 0: none */
-  uint64_t long_tail_until;  /* the entries up to this index are kept only as the long tail */
   uint64_t start_last_index; /* the last index of the log when the node started */
   uint64_t retry_ms;         /* the earliest time for the next snapshot */
   uint64_t repair_ms;        /* the earliest time for the next snapshot that is taken because of damage */

@@ -2,8 +2,8 @@
  * node does not need them to recover, and reading them first would delay its start.
  *
  * A job builds a separate index of these segments on a worker thread. The loop thread then puts this index in front of
- * the log's own. If the node has removed entries meanwhile, it no longer wants the older ones, and the index is dropped.
- * If the job finds damage, the skipped segments are removed. */
+ * the log's own. If the node has removed entries meanwhile, it no longer wants the older ones, and the index is
+ * dropped. If the job finds damage, the skipped segments are removed. */
 #include "raft/storage/wal_internal.h"
 
 bool wal_tail_is_unread(const struct wal *wal) {
