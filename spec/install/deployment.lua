@@ -128,8 +128,8 @@ describe("a deployment on separate machines", function()
   local function start_continuous_backup()
     follow(BACKUPS, "Continuous backup")
     run(WORKSTATION, [[systemctl is-active kvserver-follow-check.timer
-      sed -i 's/"5m ago"/"3s ago"/; 1i [Unit]\nStartLimitIntervalSec=0' \
-        /etc/systemd/system/kvserver-follow-check.service
+      sed -i 's/sleep 300/sleep 3/' /usr/local/bin/kvserver-follow-check
+      sed -i '1i [Unit]\nStartLimitIntervalSec=0' /etc/systemd/system/kvserver-follow-check.service
       systemctl daemon-reload]])
     wait_for_command(CHECK)
   end
@@ -257,11 +257,12 @@ describe("a deployment on separate machines", function()
     run(WORKSTATION, "kvctl token rm backup; ! systemctl start kvserver-backup")
     wait_for_error(WORKSTATION, "kvctl", "kvctl: backup: ")
 
-    -- Without its token, the service keeps restarting and saves nothing.
     start_continuous_backup()
-    run(WORKSTATION, "kvctl token rm follow")
-    wait_for_command("! " .. CHECK)
-    wait_for_error(WORKSTATION, "kvctl", "is outside the saved ranges")
+    run(WORKSTATION, "systemctl stop kvserver-follow; kvctl put unsaved 1; ! " .. CHECK)
+    wait_for_error(WORKSTATION, "kvserver-follow-check", "is outside the saved ranges")
+
+    -- Without its token, the service keeps restarting and saves nothing.
+    run(WORKSTATION, "systemctl start kvserver-follow; kvctl token rm follow; ! " .. CHECK)
     run(WORKSTATION, "rm follow.token")
     start_continuous_backup()
 

@@ -210,7 +210,7 @@ describe("a time", function()
     w.step_ms = 2 * HOUR_MS
     w:saved_moment()
     w:save(w.node:put("a", "2"))
-    assert.matches(("clock of kvctl has jumped over .* at index %d;"):format(index), refusal(w.keys, w, skipped))
+    assert.matches(("clock has jumped over .* at index %d;"):format(index), refusal(w.keys, w, skipped))
     assert.same({ { a = "1" }, { a = "2" } }, { w:keys(index), w:keys(w:saved_moment()) })
     w.step_ms = HOUR_MS // 2 -- a corrected clock passes through the skipped times
     w:saved_moment()

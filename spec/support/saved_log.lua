@@ -1,4 +1,5 @@
---- Runs `kvctl backup --follow` and its readers in this process, with a wall clock that the spec can set.
+--- Runs `kvctl backup --follow` and its readers in this process, with wall clocks that the spec can set: `w.step_ms`
+-- moves all of them, `w.own_error_ms` that of kvctl, and `w.node_error_ms` that of the node.
 --
 --     local w <close> = saved_log.world()
 --     w:follow { keep = 2 }
@@ -7,6 +8,7 @@
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
 local changes = require "kvserver.admin.saved_log.changes"
+local clocks = require "kvserver.admin.clocks"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
@@ -109,10 +111,14 @@ World.__index = World
 function M.world(options)
   local self <const> = setmetatable({
     dir = directory.new(), address = cluster.own_host() .. ":7001", warnings = M.capture_warnings(), step_ms = 0,
-    real_now = times.now,
+    own_error_ms = 0, node_error_ms = 0, real_now = times.now,
   }, World)
   self.path = self.dir.path .. "/saved"
-  function times.now() return self.real_now() + self.step_ms end
+  function times.now() return self.real_now() + self.step_ms + self.own_error_ms end
+  self.node_clock = M.replace(clocks, "reading", function(read, ...)
+    local reading <const>, ms <const> = read(...), self.step_ms + self.node_error_ms
+    return reading and { name = reading.name, least_ms = reading.least_ms + ms, most_ms = reading.most_ms + ms }
+  end)
   self:start_node(options)
   return self
 end
@@ -214,6 +220,7 @@ function World:__close()
   if self.follower then self:stop_following() end
   if self.node then self:stop_node() end
   times.now = self.real_now
+  local _ <close> = self.node_clock
   local _ <close> = self.warnings
   self.dir:remove()
 end

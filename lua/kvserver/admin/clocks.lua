@@ -17,8 +17,11 @@ local DIFFERENCE_MS_MAX <const> = 60 * SECOND_MS
 -- @tparam ?string date the header Date
 -- @tparam number sent_ms the monotonic time before the request
 -- @tparam number received_ms the monotonic time after the response
--- @treturn ?table the reading; nil without a valid date
-function M.reading(name, date, sent_ms, received_ms)
+-- @tparam[opt] string precise the header X-Clock-Ms, which replaces `date`
+-- @treturn ?table the reading: `name`, `least_ms` and `most_ms`; nil without a valid date
+function M.reading(name, date, sent_ms, received_ms, precise)
+  local clock_ms <const> = precise and math.tointeger(precise:match "^%d+$")
+  if clock_ms then return { name = name, least_ms = clock_ms - received_ms, most_ms = clock_ms + 1 - sent_ms } end
   local date_ms <const> = date and times.parse_http(date)
   if not date_ms then return nil end
   return { name = name, least_ms = date_ms - received_ms, most_ms = date_ms + SECOND_MS - sent_ms }

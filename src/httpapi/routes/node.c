@@ -35,7 +35,9 @@ static void write_health(struct httpapi *api, struct http_exchange *exchange, co
   append_text_field(out, ",\"leader_id\":", hint->leader_id);
   append_store_full(api, raft, out);
   buffer_append_byte(out, '}');
-  api_write_json(api, exchange, 200, 0, "", buffer_view(out));
+  char clock[sizeof "X-Clock-Ms: 18446744073709551615\r\n"]; /* Date is too coarse for the times of a saved log */
+  (void)snprintf(clock, sizeof clock, "X-Clock-Ms: %" PRIu64 "\r\n", api->options.wall_ms());
+  api_write_json(api, exchange, 200, 0, clock, buffer_view(out));
 }
 
 void route_healthz(struct request *request) {

@@ -206,6 +206,7 @@ static const struct {
     {"X-Cluster", "", "The id of the cluster"},
     {"X-Ignored", "", "The names in the request that had no effect, separated by commas"},
     {"Date", "", "The time of the response"},
+    {"X-Clock-Ms", "#", "The wall clock of the node, in milliseconds since 1970"},
     {"Cache-Control", "", "Whether a cache may keep the response"},
     {"Vary", "", "The headers of the request that select the form of the response"},
     {"X-Raft-Index", "#", "The log index of the write, or the index up to which the read has seen all writes"},

@@ -14,6 +14,7 @@ local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local rotation = require "kvserver.admin.transfer.rotation"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
+local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
 local uv = require "luv"
 
@@ -27,7 +28,7 @@ local verdicts <const> = {} -- by the path of a backup: the `version` of the fil
 -- @tparam table position the current position (kvserver.admin.saved_log.format)
 -- @treturn integer
 function M.time_at(position)
-  return position.time_ms ~= 0 and position.time_ms or times.now()
+  return position.time_ms ~= timeline.NO_TIME and position.time_ms or times.now()
 end
 
 -- ---- verifying ----
@@ -153,7 +154,7 @@ local function read_listed(saved)
   for file in catalog.walk_back(saved) do
     heads[#heads + 1] = { sequence = file.sequence, index = file.start.index }
     if file.backup then
-      file.backup.has_agreed_time = file.start.time_ms ~= 0
+      file.backup.has_agreed_time = file.start.time_ms ~= timeline.NO_TIME
       table.insert(listed, 1, file.backup)
     end
   end
@@ -173,7 +174,7 @@ local function list_old_enough(listed, keep, position)
     if backup.kind == "daily" and backup.time_ms <= now_ms and is_in_order then days[#days + 1] = backup end
   end
   local old <const> = {}
-  local age_ms, later_ms, is_agreed = 0, now_ms, position.time_ms ~= 0
+  local age_ms, later_ms, is_agreed = 0, now_ms, position.time_ms ~= timeline.NO_TIME
   for i = #days, 1, -1 do
     local step_ms <const> = later_ms - days[i].time_ms
     if step_ms <= LEAP_MS then age_ms = age_ms + math.min(step_ms, times.DAY_MS) end

@@ -23,7 +23,7 @@ local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local task = require "kvserver.task"
-local times = require "kvserver.base.times"
+local timeline = require "kvserver.admin.saved_log.timeline"
 
 local M = {}
 
@@ -309,8 +309,8 @@ end
 -- @tparam table range `first_index`, `last_index`, `first_ms`, `last_ms`
 -- @treturn string
 function M.range_text(range)
-  return ("index %d to %d, %s to %s"):format(range.first_index, range.last_index, times.text(range.first_ms),
-    times.text(range.last_ms))
+  return ("index %d to %d, %s to %s"):format(range.first_index, range.last_index, timeline.text(range.first_ms),
+    timeline.text(range.last_ms))
 end
 
 --- Describes what a folder can restore if its files are intact.

@@ -50,7 +50,7 @@ end
 
 local function decode(head, changes, on_page)
   local since_ms <const>, time_ms <const> = BATCH:unpack(head)
-  local not_before <const>, time <const> = times.text(since_ms), times.text(time_ms)
+  local not_before <const>, time <const> = times.text(since_ms), timeline.text(time_ms)
   local page, page_at, at = {}, 1, 1
   while at <= #changes do
     local index, kind, token, key, value, created, modified, lease, previous
@@ -81,7 +81,7 @@ local function first_index(saved, since)
   if index > ending.index + 1 then
     local hint <const> = since.index and "; a time needs a form such as 2026-03-02T09:15Z" or ""
     error(("since: the saved log ends earlier, at index %d, %s; begin at index %d or before, or ask the cluster%s")
-      :format(ending.index, times.text(ending.time_ms), ending.index + 1, hint), 0)
+      :format(ending.index, timeline.text(ending.time_ms), ending.index + 1, hint), 0)
   end
   return index
 end

@@ -4,14 +4,15 @@
 --     local reply <const> = source:read(position.index)
 --
 -- Any node can answer. So a node that is frozen or belongs to another cluster only makes the feed use the next one.
+local clock = require "kvserver.admin.saved_log.clock"
+local clocks = require "kvserver.admin.clocks"
 local errors = require "kvserver.errors"
 local format = require "kvserver.admin.saved_log.format"
 local link = require "kvserver.admin.transfer.link"
 local retry = require "kvserver.client.retry"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
-local times = require "kvserver.base.times"
-local uv = require "luv"
+local timeline = require "kvserver.admin.saved_log.timeline"
 
 local M = {}
 
@@ -26,7 +27,7 @@ Feed.__index = Feed
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @return the feed, a `<close>` value. After the first response, its field `cluster` has the id of the cluster
 function M.open(node)
-  return setmetatable({ node = node, link = link.open(node) }, Feed)
+  return setmetatable({ node = node, link = link.open(node), clock = clock.open(node) }, Feed)
 end
 
 local function decode(body)
@@ -97,16 +98,19 @@ end
 -- (kvserver.admin.saved_log.format), and with `monotonic_ms` beside its `time_ms`
 function Feed:read(after, last)
   local query <const> = (after and "?after=" .. after or "") .. (last and "&at=" .. last or "")
-  local asked_ms <const> = times.now()
+  local sent_ms <const> = clock.monotonic_ms()
   local response <const> = ask(self, "/backup/log" .. query)
   if not response then return nil end
   self.cluster = self.cluster or response.headers["x-cluster"]
   if not (self.cluster or ""):find("^" .. ("%x"):rep(16) .. "$") then
     error("the response lacks the header X-Cluster; expected a kvserver node", 0)
   end
-  local reply <const> = decode(response.body)
-  reply.state.time_ms, reply.state.monotonic_ms = times.now() + 1, uv.hrtime() // 1000000
-  reply.state.asked_ms = math.min(asked_ms, reply.state.time_ms)
+  local received_ms <const>, reply <const> = clock.monotonic_ms(), decode(response.body)
+  local state <const> = reply.state
+  local offset_ms <const> = self.clock:offset(self.cluster, state.members,
+    clocks.reading("the node", response.headers.date, sent_ms, received_ms))
+  state.monotonic_ms, state.asked_ms, state.time_ms = received_ms, timeline.NO_TIME, timeline.NO_TIME
+  if offset_ms then state.asked_ms, state.time_ms = sent_ms + offset_ms - 1, received_ms + offset_ms + 2 end -- rounding
   return reply
 end
 
@@ -117,6 +121,7 @@ end
 
 function Feed:__close()
   local _ <close> = self.link
+  self.clock:__close()
 end
 
 return M

@@ -112,13 +112,19 @@ local function skip_gap(self)
   self.position = start
 end
 
--- Begins a file if the wall clock has jumped since the last poll, so that the times of each file are continuous.
+-- Begins a file if the time has jumped since the last poll, or has become known or unknown, so that the times of each
+-- file are continuous. After a small step back, the time stands still instead.
 local function note_clock_step(self, goal)
   local from <const> = self.position
-  local is_back <const> = goal.time_ms < from.time_ms
-  local skipped_ms <const> = from.monotonic_ms and goal.time_ms - from.time_ms - (goal.monotonic_ms - from.monotonic_ms)
-  if not is_back and (skipped_ms or 0) <= timeline.PRECISION_MS then return end
-  if is_back then from.asked_ms = 0 end
+  local step_ms <const> = goal.time_ms - from.time_ms
+  local skipped_ms <const> = from.monotonic_ms and step_ms - (goal.monotonic_ms - from.monotonic_ms) or 0
+  local is_back <const> = step_ms < -timeline.PRECISION_MS
+  local becomes_known <const> = from.time_ms == timeline.NO_TIME and goal.time_ms ~= timeline.NO_TIME
+  if not is_back and not becomes_known and skipped_ms <= timeline.PRECISION_MS then
+    goal.time_ms = math.max(goal.time_ms, from.time_ms)
+    return
+  end
+  if is_back then from.asked_ms = timeline.NO_TIME end
   from.time_ms = goal.time_ms
   self.writer:begin_file(from)
 end

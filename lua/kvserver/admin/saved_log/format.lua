@@ -7,8 +7,8 @@
 --
 --     index, level, digest, digest_version   as the node has reported them
 --     members, fingerprints                  hashes of the configuration and the last entries, to reveal a rollback
---     asked_ms, time_ms                      the start and the end of the poll, by the wall clock of kvctl. The state
---                                            was current at some moment between the two
+--     asked_ms, time_ms                      the start and the end of the poll, by the agreed clock. The state was
+--                                            current at some moment between the two. Both are 0 if no clock is agreed
 --
 -- Readers raise a failure (kvserver.errors) of the kind "damaged" for wrong bytes, and "vanished" for a deleted file.
 -- If a file only ends too early, as in a copy of a live directory, the failure also has `is_cut`, and its `path`.

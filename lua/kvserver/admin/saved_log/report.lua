@@ -9,7 +9,7 @@ local errors = require "kvserver.errors"
 local format = require "kvserver.admin.saved_log.format"
 local json = require "kvserver.json"
 local replay = require "kvserver.admin.saved_log.replay"
-local times = require "kvserver.base.times"
+local timeline = require "kvserver.admin.saved_log.timeline"
 
 local M = {}
 
@@ -67,15 +67,19 @@ local function add_folder(report, saved)
   for i, range in ipairs(saved.ranges) do
     table.insert(report.ranges, {
       folder = saved.path, first_index = range.first_index, last_index = range.last_index,
-      first_time = times.text(range.first_ms), last_time = times.text(range.last_ms),
+      first_time = timeline.text(range.first_ms), last_time = timeline.text(range.last_ms),
     })
     local following <const> = saved.ranges[i + 1]
     add_gap(range.last_index + 1, following and following.first_index - 1 or saved.last_index)
   end
+  for _, period in ipairs(timeline.untimed(saved)) do
+    table.insert(report.untimed,
+      { folder = saved.path, first_index = period.first_index, last_index = period.last_index })
+  end
   for _, backup in ipairs(saved.backups) do
     table.insert(report.backups, {
       folder = saved.path, name = backup.name, kind = backup.kind, index = backup.index,
-      time = times.text(backup.time_ms),
+      time = timeline.text(backup.time_ms),
     })
   end
   table.move(saved.problems, 1, #saved.problems, #report.problems + 1, report.problems)
@@ -86,7 +90,9 @@ end
 -- @treturn table the report, as --json prints it
 function M.look(path)
   local report <const> = { saved_log = path }
-  for _, name in ipairs { "folders", "ranges", "gaps", "backups", "problems" } do report[name] = json.array {} end
+  for _, name in ipairs { "folders", "ranges", "gaps", "untimed", "backups", "problems" } do
+    report[name] = json.array {}
+  end
   for _, folder in ipairs(catalog.folders(path)) do
     add_folder(report, catalog.outlast_pruning(check_folder, folder))
   end
@@ -109,6 +115,12 @@ local function add_folder_lines(report, folder, lines)
   end
   table.sort(spans, function(a, b) return a[1] < b[1] end)
   for _, span in ipairs(spans) do lines[#lines + 1] = span[2] end
+  for _, period in ipairs(report.untimed) do
+    if period.folder == folder then
+      lines[#lines + 1] = ("  only by index, because the clocks disagreed: index %d to %d")
+        :format(period.first_index, period.last_index)
+    end
+  end
   for _, backup in ipairs(report.backups) do
     if backup.folder == folder then
       lines[#lines + 1] = ("  %s backup at index %d: %s"):format(backup.kind, backup.index, backup.name)

@@ -87,7 +87,8 @@ local function open_log(folder, point)
     held, found = replay_newest(saved)
   end
   local time_ms <const> = found.time_ms or saved_ms
-  arguments.warn(("reached index %d, the state at %s"):format(found.index, times.text(time_ms)))
+  arguments.warn(("reached index %d, the state at %s"):format(found.index,
+    time_ms == timeline.NO_TIME and "an unknown time" or times.text(time_ms)))
   if not point and found.index < saved.last_index then
     arguments.warn(("this is the last complete state; the directory lacks the files for the indices %d to %d")
       :format(found.index + 1, saved.last_index))
