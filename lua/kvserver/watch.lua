@@ -73,7 +73,9 @@ function Watch:next_before(deadline_ms)
       -- Each node has its own history, which begins anew when the node starts or installs a snapshot.
       local node <const> = self.client:leave_node()
       if self.lacking[node] then -- the client has tried all other nodes since
-        give_up(self, news.err_code, "some changes are no longer in the cluster's history; read the keys again")
+        local is_ahead <const> = (news.err_msg or ""):find("has not reached", 1, true)
+        give_up(self, news.err_code, is_ahead and news.err_msg
+          or "some changes are no longer in the cluster's history; read the keys again")
       end
       self.lacking[node] = true
     elseif not errors.can_retry(news, kind) then
