@@ -1,5 +1,6 @@
 #include "server/restore.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -202,8 +203,10 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
 
 /* Reads `source`, a file or a directory, into `sm`. */
 static enum status read_source(const char *source, struct kvsm *sm, struct restore_report *report, struct error *err) {
-  struct stat about;
-  if (strcmp(source, "-") != 0 && stat(source, &about) == 0 && S_ISDIR(about.st_mode)) {
+  struct stat about = {0};
+  if (strcmp(source, "-") != 0 && stat(source, &about) != 0 && errno != ENOENT)
+    return error_set(err, STATUS_IO, "stat: %s", errno_text(errno).text);
+  if (S_ISDIR(about.st_mode)) {
     struct survivor survivor = {.sm = sm, .err = err};
     enum status status = io_disk_open(source, IO_DISK_EXISTING, &survivor.disk, err);
     if (status != STATUS_OK) return status;

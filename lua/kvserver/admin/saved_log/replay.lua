@@ -32,7 +32,7 @@ function M.load(state, path, line)
   if (files.stat(path) or { size = 0 }).size >= LARGE_BACKUP_BYTES then line:show_now("reading the backup") end
   local ok <const>, status <const>, why <const> = state:load(path)
   if ok then return end
-  if status == "io" then error(("%s: %s"):format(path, why), 0) end
+  if status == "io" then files.check(path, nil, why) end
   local kinds <const> = { not_found = "vanished", unsupported = "unsupported" }
   error(errors.failure(kinds[status] or "damaged_backup", ("%s: %s"):format(path, why)))
 end

@@ -184,8 +184,7 @@ end
 --- Writes the state as a backup.
 -- @param file an empty file of kvserver.admin.transfer.spool
 function State:write(file)
-  local ok <const>, why <const> = self.replica:write(file.stream)
-  if not ok then error(("%s: %s"):format(file.name, why), 0) end
+  files.check(file.name, self.replica:write(file.stream))
   file:rewind()
 end
 
