@@ -98,7 +98,11 @@ describe("kvctl on a terminal", function()
     for i = 1, 5000 do entries[("f%04d/k"):format(i)] = "" end
     local c <close> = client.connect(node:url(), { timeout_ms = 60000 })
     assert.is_true(c:mput(entries).ok)
-    local t <close> = terminal.start { kvctl.PATH, "--endpoints", node:url(), "--timeout", "1m", "du", "--limit=5000" }
+    -- The shell keeps the terminal open, because libuv takes its hang-up for the end of the output.
+    local t <close> = terminal.start {
+      "sh", "-c", '"$@"; read line', "sh",
+      kvctl.PATH, "--endpoints", node:url(), "--timeout", "1m", "du", "--limit=5000",
+    }
     t:expect "f5000/"
   end)
 end)

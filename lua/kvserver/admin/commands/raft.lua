@@ -148,7 +148,7 @@ return {
     -- Returns entries of the log. A response is limited to 256 KiB, so the function may need several requests.
     in_console = function(node, from, to)
       local entries <const> = expect(node:call("raft.log", from, to))
-      to = entries[1] and (to or expect(node:call "status").last_index) -- the log of a busy node has no end
+      to = entries[1] and (to or expect(node:call "status").last) -- the log of a busy node has no end
       while to and entries[#entries].index < tonumber(to) do
         local page <const> = expect(node:call("raft.log", entries[#entries].index + 1, to))
         if #page == 0 then break end
