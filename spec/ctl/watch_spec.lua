@@ -172,10 +172,10 @@ describe("kvctl watch", function()
       output_of(start("--prefix", "", "--after", 0, "--settle", "1h", "--count", 4)))
   end)
 
-  it("exits with 1 if changes are missing", function()
+  it("exits with 1 for an index beyond the end of the log", function()
     local result <const> = assert(start("k", "--after", 1000):wait())
     assert.equal(1, result.code)
-    assert.matches("no longer in the cluster's history", result.stderr)
+    assert.matches("the cluster has not reached this index", result.stderr)
   end)
 
   for _, signal in ipairs { "sigint", "sigterm", "sighup" } do
