@@ -229,17 +229,6 @@ describe("a folder", function()
     assert.same({ "first", "damaged", "" }, { give_up(), give_up(), give_up() })
   end)
 
-  it("gives up its newest extra backup after a gap, if another backup verifies", function()
-    list_backup(1, "day", "daily", 1)
-    list_backup(3, "extra", "extra", 3)
-    assert.is_nil(backups.give_up_extra(catalog.read(dir.path)))
-    out:begin_file(position(5))
-    dir:write("day", "x")
-    assert.is_nil(backups.give_up_extra(catalog.read(dir.path)))
-    dir:write("day", "1")
-    assert.equal(dir.path .. "/extra", backups.give_up_extra(catalog.read(dir.path)))
-  end)
-
   it("ignores a few records beyond SAVED, but reports and continues many", function()
     local ending <const> = dir:read "SAVED"
     local function outdate(first, last)

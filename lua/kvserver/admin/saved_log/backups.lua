@@ -237,22 +237,15 @@ function M.prune(saved, keep, position, on_deleted)
   return false
 end
 
---- Deletes the oldest extra backup to make room on a full disk. One backup that verifies stays: the newest one, unless
--- a gap has followed it and an older one verifies, too.
+--- Deletes the oldest extra backup to make room on a full disk. The newest backup that verifies stays.
 -- @tparam table saved a catalog
 -- @treturn ?string the path of the deleted backup
 function M.give_up_extra(saved)
-  local listed <const>, run <const> = read_listed(saved), saved.runs[#saved.runs]
-  local staying
-  for i = #listed, 1, -1 do
-    if verify(listed[i]) then
-      local is_settled <const> = staying or listed[i].index >= run.first_index
-      staying = i
-      if is_settled then break end
-    end
-  end
+  local listed <const> = read_listed(saved)
+  local newest_good = #listed
+  while newest_good > 0 and not verify(listed[newest_good]) do newest_good = newest_good - 1 end
   for i, backup in ipairs(listed) do
-    if backup.kind == "extra" and backup.exists and i ~= staying and delete(backup.path) then return backup.path end
+    if backup.kind == "extra" and backup.exists and i ~= newest_good and delete(backup.path) then return backup.path end
   end
   return nil
 end
