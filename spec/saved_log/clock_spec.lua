@@ -51,8 +51,9 @@ describe("the clock of a saved log", function()
     local c <close> = cluster.start { size = 3 }
     local errors_ms <const> = {}
     local node <close> = assert(remote.new(c:url "n1", { retry_ms = 60000 }))
-    wait_until(function() return assert(node:http():cluster()).members[3] end)
-    local id <const> = node:http().last_cluster
+    assert(node:http():put("a", "1").ok) -- only a cluster with a committed entry has an id
+    for name in ("n1 n2 n3"):gmatch "%S+" do wait_until(function() return (c:status(name) or {}).keys == 1 end) end
+    local id <const> = assert(node:http():cluster()) and node:http().last_cluster
     local _ <close> = saved_log.replace(clocks, "reading", function(read, name, ...)
       local reading <const>, ms <const> = read(name, ...), errors_ms[name] or 0
       return { name = name, least_ms = reading.least_ms + ms, most_ms = reading.most_ms + ms }
@@ -62,6 +63,8 @@ describe("the clock of a saved log", function()
     assert.equal(0, hours_ahead(agreed, id, 0))
     errors_ms.n1, errors_ms.n2, errors_ms.n3 = HOUR_MS, HOUR_MS, HOUR_MS
     assert.equal(1, hours_ahead(agreed, id, HOUR_MS))
+    errors_ms.n1, errors_ms.n2, errors_ms.n3 = 0, 0, 0 -- no poll shows this, so only a later survey does
+    wait_until(function() return hours_ahead(agreed, id, HOUR_MS) == 0 end)
   end)
 
   it("counts a node with two addresses once, and no node of another cluster", function()
@@ -73,6 +76,14 @@ describe("the clock of a saved log", function()
     local agreed <close> = clock.open(node)
     assert.equal(0, hours_ahead(agreed, own:ask("GET /healthz").headers["x-cluster"], 0))
     assert.equal(1, #agreed.readings)
+  end)
+
+  it("uses the clock of the poll if no member responds", function()
+    local own <close> = http.node()
+    local node <close> = assert(remote.new(own:url(), { retry_ms = 60000 }))
+    local agreed <close> = clock.open(node)
+    local _ <close> = saved_log.capture_warnings()
+    assert.is_nil(hours_ahead(agreed, "another cluster", 0))
   end)
 
   it("gets the milliseconds of a node's clock", function()
@@ -138,6 +149,20 @@ describe("a period in which the clocks disagree", function()
     w:saved_moment() -- the times are known again
     assert.same({ a = "1" }, w:keys(w:saved_moment()))
     assert.matches("outside the saved ranges", refusal(w.keys, w, times.text(times.now() + HOUR_MS)))
+  end)
+end)
+
+describe("--keep", function()
+  it("deletes nothing because of the jumps of one clock #long", function()
+    local w <close> = saved_log.world()
+    w:follow { keep = 2 }
+    local index <const> = w:save(w.node:put("a", "1"))
+    for days = 2, 6, 2 do
+      w.own_error_ms = days * times.DAY_MS
+      w:save(w.node:put("a", "later"))
+      w:save(w.node:put("a", "still later"))
+    end
+    assert.same({ { a = "1" }, 1 }, { w:keys(index), #w:catalog().backups })
   end)
 end)
 

@@ -1,4 +1,5 @@
 -- Tests what depends on the wall clock of `kvctl backup --follow`: daily backups, --keep, and reads at a time.
+local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
 local replay = require "kvserver.admin.saved_log.replay"
 local saved_log = require "spec.support.saved_log"
@@ -103,6 +104,22 @@ describe("--follow", function()
     w:save(w.node:put("large", "1"))
     assert.same({ { oldest }, "1", true }, { w.deleted, w:keys().large, w:inspect().ok })
     assert.is_true(w:has_warned "error: .*no space left on device; deleted the extra backup")
+  end)
+
+  it("takes a cut last file for a live copy, but not one with a wrong byte #long", function()
+    local w <close> = saved_log.world()
+    w:follow()
+    w:save()
+    w:save(w.node:put("a", "1"))
+    w:save(w.node:put("a", "2"))
+    w:stop_following()
+    local list <const> = w:catalog().files
+    local path <const> = list[#list].path
+    local bytes <const> = directory.read_file(path)
+    files.write(path, bytes:sub(1, -2))
+    assert.same({ a = "1" }, w:keys())
+    files.write(path, bytes:sub(1, -2) .. string.char(bytes:byte(-1) ~ 1))
+    assert.matches("choose an earlier index", refusal(w.keys, w))
   end)
 
   it("replaces a backup that is damaged, and --inspect reports the gap #long", function()

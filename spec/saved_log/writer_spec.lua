@@ -54,9 +54,10 @@ describe("a folder", function()
     dir:remove()
   end)
 
-  local function append(index)
-    out:append({ after = index - 1, last = index, entries = NO_OP, since_ms = 1, time_ms = 2 }, position(index))
-    out:advance(position(index))
+  local function append(index, time_ms)
+    local ending <const> = position(index, time_ms)
+    out:append({ after = index - 1, last = index, entries = NO_OP, since_ms = 1, time_ms = ending.time_ms }, ending)
+    out:advance(ending)
   end
 
   local function list_backup(at, name, kind, index, time_ms)
@@ -212,6 +213,22 @@ describe("a folder", function()
       assert.matches("b3: the backup is damaged", warnings[1])
     end)
 
+    it("verifies the oldest backup that stays, even if it was good before", function()
+      for day = 1, 5 do list_backup(1, "b" .. day, "daily", 1, day * DAY_MS) end
+      dir:write("b3", "x")
+      backups.trust(dir.path .. "/b3") -- like bit rot, which changes neither the size nor the time of a file
+      assert.same({ "b1" }, prune(3, 5 * DAY_MS))
+    end)
+
+    it("leaves no hole in the log after a file that it cannot delete", function()
+      local _ <close> = saved_log.replace(uv, "fs_unlink", function(unlink, path, done)
+        if path:find "01%.kvlog$" then return done "EPERM: operation not permitted" end
+        return unlink(path, done)
+      end)
+      assert.equal("b1 b2", prune_after { 0, 1, 2, 3, 4 })
+      assert.matches("^1 2 3 4 5 6 ", names())
+    end)
+
     it("reports a backup that it cannot delete, and deletes the others", function()
       local _ <close> = saved_log.replace(uv, "fs_unlink", function(unlink, path, done)
         if path:find "b1$" then return done "EPERM: operation not permitted" end
@@ -240,11 +257,20 @@ describe("a folder", function()
     local saved = outdate(2, 10)
     assert.same({ 1, {} }, { saved.last_index, saved.problems })
     saved = outdate(11, 60)
-    assert.equal(60, saved.last_index)
-    assert.matches("SAVED: the file is outdated: it ends at index 1, .* up to index 60", saved.problems[1])
+    assert.same({ 60, {} }, { saved.last_index, saved.problems })
+    assert.matches("SAVED: the file is outdated: it ends at index 1, .* up to index 60", saved.outdated_end)
     open()
     saved = catalog.read(dir.path)
-    assert.same({ 60, {} }, { saved.last_index, saved.problems })
+    assert.same({ 60, {} }, { saved.last_index, saved.problems, saved.outdated_end })
+  end)
+
+  it("counts a few records beyond SAVED if they span seconds", function()
+    local ending <const> = dir:read "SAVED"
+    append(2)
+    append(3, 5000)
+    out:commit()
+    dir:write("SAVED", ending)
+    assert.equal(3, catalog.read(dir.path).last_index)
   end)
 
   it("gives --follow the file in which its newest daily backup begins", function()

@@ -209,19 +209,17 @@ local function check_end(self, ending, why)
   self.problems[#self.problems + 1] = self.lost_end
 end
 
--- A mirror can have a newer log file than SAVED. If SAVED changes meanwhile, its writer was only slow.
+-- The log file can be far ahead of SAVED in a copy, or during a slow sync. This is no damage, because nothing is lost.
 local function check_excess(self, ending)
   local last <const> = self.files[#self.files]
   if not last or self.lost_end then return end
   local polls <const>, span_ms <const> = format.measure_excess(last)
   if polls < EXCESS_POLLS and span_ms < EXCESS_MS then return end
   local position <const> = format.last_position { path = last.path, start = last.start }
-  if position.index <= ending.index or (read_end(self.path) or ending).index ~= ending.index then return end
+  if position.index <= ending.index then return end
   last.ending = position
   self.outdated_end = ("%s/%s: the file is outdated: it ends at index %d, but the log has complete records up to index "
-    .. "%d; if this is a copy, copy %s again"):format(self.path, format.END_NAME, ending.index, position.index,
-    format.END_NAME)
-  table.insert(self.problems, self.outdated_end)
+    .. "%d, which count"):format(self.path, format.END_NAME, ending.index, position.index)
 end
 
 -- `--keep` deletes backups that remaining files list, but never the newest one, and never the log after a backup.

@@ -148,6 +148,7 @@ end
 -- @tparam integer members_hash changes when the members do
 -- @tparam ?table polled the reading of the response to this poll (kvserver.admin.clocks)
 -- @treturn ?integer its offset from M.monotonic_ms; nil if no majority of the clocks agrees
+-- @treturn integer the offset of the clock that is furthest behind
 function Clock:offset(cluster, members_hash, polled)
   local previous <const> = self.polled
   self.polled = polled
@@ -161,7 +162,9 @@ function Clock:offset(cluster, members_hash, polled)
   local readings <const> = self.readings[1] and self.readings or { polled } -- a proxy can pass only the polls
   local offset_ms <const> = M.median(own_ms, readings)
   report(self, own_ms, readings, offset_ms ~= nil)
-  return offset_ms
+  local earliest_ms = own_ms
+  for _, reading in ipairs(readings) do earliest_ms = math.min(earliest_ms, reading.most_ms) end
+  return offset_ms, earliest_ms
 end
 
 function Clock:__close()

@@ -95,7 +95,8 @@ end
 -- @tparam ?integer last read no entry after this index
 -- @treturn ?table nil if the nodes have dropped the entry after `after`. Otherwise `entries`; the `fingerprints` and
 -- the hash of the `members` (0: unknown) at `after`; and `state`: the cluster's position without its fingerprints
--- (kvserver.admin.saved_log.format), and with `monotonic_ms` beside its `time_ms`
+-- (kvserver.admin.saved_log.format), and with `monotonic_ms` and `earliest_ms` (the clock that is furthest behind)
+-- beside its `time_ms`
 function Feed:read(after, last)
   local query <const> = (after and "?after=" .. after or "") .. (last and "&at=" .. last or "")
   local sent_ms <const> = clock.monotonic_ms()
@@ -107,9 +108,10 @@ function Feed:read(after, last)
   end
   local received_ms <const>, reply <const> = clock.monotonic_ms(), decode(response.body)
   local state <const> = reply.state
-  local offset_ms <const> = self.clock:offset(self.cluster, state.members,
+  local offset_ms <const>, earliest_ms <const> = self.clock:offset(self.cluster, state.members,
     clocks.reading("the node", response.headers.date, sent_ms, received_ms))
-  state.monotonic_ms, state.asked_ms, state.time_ms = received_ms, timeline.NO_TIME, timeline.NO_TIME
+  state.monotonic_ms, state.earliest_ms = received_ms, received_ms + earliest_ms
+  state.asked_ms, state.time_ms = timeline.NO_TIME, timeline.NO_TIME
   if offset_ms then state.asked_ms, state.time_ms = sent_ms + offset_ms - 1, received_ms + offset_ms + 2 end -- rounding
   return reply
 end

@@ -82,6 +82,7 @@ local function add_folder(report, saved)
       time = timeline.text(backup.time_ms),
     })
   end
+  report.notes[#report.notes + 1] = saved.outdated_end
   table.move(saved.problems, 1, #saved.problems, #report.problems + 1, report.problems)
 end
 
@@ -90,7 +91,7 @@ end
 -- @treturn table the report, as --json prints it
 function M.look(path)
   local report <const> = { saved_log = path }
-  for _, name in ipairs { "folders", "ranges", "gaps", "untimed", "backups", "problems" } do
+  for _, name in ipairs { "folders", "ranges", "gaps", "untimed", "backups", "notes", "problems" } do
     report[name] = json.array {}
   end
   for _, folder in ipairs(catalog.folders(path)) do
@@ -137,6 +138,7 @@ function M.text(report)
     lines[#lines + 1] = one.folder .. ": a saved log" .. (one.cluster and " of the cluster " .. one.cluster or "")
     add_folder_lines(report, one.folder, lines)
   end
+  for _, note in ipairs(report.notes) do lines[#lines + 1] = "note: " .. note end
   for _, problem in ipairs(report.problems) do lines[#lines + 1] = "problem: " .. problem end
   local verdict = report.ranges[1] and "kvserver --restore can use these ranges" or "nothing can be restored"
   if not report.ok then verdict = "files are damaged or missing; " .. verdict end
