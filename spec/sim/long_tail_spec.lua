@@ -2,10 +2,12 @@
 local etcd = require "spec.support.etcd"
 
 local TAIL <const> = 300
+local FINGERPRINT_COUNT_AT <const> = 64 -- in the body of /backup/log
 
 local function start(nodes, config)
   config = config or {}
-  config.nodes, config.segment_bytes, config.snapshot_tail = nodes, 8192, 0
+  config.nodes, config.segment_bytes = nodes, 8192
+  config.snapshot_tail = config.snapshot_tail or 0
   config.snapshot_long_tail = config.snapshot_long_tail or TAIL
   return etcd.cluster(config)
 end
@@ -75,6 +77,19 @@ describe("the long tail", function()
     assert.same(entries, c.world:raft_log(1, first, last))
   end)
 
+  it("is not needed for the fingerprints that reveal a rollback #long", function()
+    local c <close> = start(1)
+    write(c, 600)
+    snapshot(c, 1)
+    local before <const> = c.world:status(1)
+    c.world:crash(1)
+    assert(c.world:restart(1))
+    assert(c.world:run(2000, function() return c.world:leader() end))
+    local body <const> = c:ask("GET /backup/log?after=" .. before.last_index).body
+    assert.equal(503, c:ask("GET /backup/log?after=" .. before.first_index - 1).status)
+    assert.is_true(body:byte(FINGERPRINT_COUNT_AT) > 0)
+  end)
+
   it("is given up if it is damaged, and the node starts #long", function()
     local c <close> = start(1)
     write(c, 200)
@@ -96,6 +111,18 @@ describe("the long tail", function()
     c:run(1500)
     assert.equal(0, tail_of(c, 1))
     write(c, 100)
+  end)
+
+  it("gives way before the short tail #long", function()
+    local c <close> = start(1, { snapshot_tail = 50, snapshot_long_tail = 1000 })
+    write(c, 1000)
+    snapshot(c, 1)
+    c.world:set_free_space(1, 100000)
+    c:run(1500)
+    assert.equal(50, tail_of(c, 1))
+    c.world:set_free_space(1, 1000)
+    c:run(1500)
+    assert.equal(0, tail_of(c, 1))
   end)
 
   it("gives way when memory becomes short #long", function()

@@ -99,6 +99,7 @@ static void cut_log(struct snapshot_taker *taker) {
   if (context->failed || covered < log->ops->first_index(log)) return;
   uint64_t index = start_of_tail(log, covered, options->tail, options->tail_bytes);
   uint64_t needed = snapshot_sender_needed_after(taker->sender);
+  if (needs_covered_space(context)) remove_until(context, needed < index ? needed : index); /* the long tail is first */
   if (needs_covered_space(context)) {
     index = covered;
     remove_until(context, covered);
