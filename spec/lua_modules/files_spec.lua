@@ -15,6 +15,14 @@ describe("files", function()
     assert.matches("ENOENT", why)
   end)
 
+  it("does not enter lost+found, which only root can read", function()
+    local dir <close> = directory.new()
+    assert(files.make_directory(dir.path .. "/lost+found"))
+    dir:write("lost+found/a", "1")
+    dir:write("b", "22")
+    assert.equal(2, files.tree_bytes(dir.path))
+  end)
+
   it("creates a new temporary directory at each call", function()
     local a <const>, b = files.make_temporary "purpose", files.make_temporary "purpose"
     assert.not_equal(a, b)

@@ -191,7 +191,7 @@ local function add_files(path, prefix, list)
     if (entry.type or "unknown") == "unknown" then -- some file systems do not tell the type in a listing
       entry.type = (M.lstat(path .. "/" .. entry.name) or {}).type
     end
-    if entry.type == "directory" then
+    if entry.type == "directory" and entry.name ~= "lost+found" then -- only root can read that one
       add_files(path .. "/" .. entry.name, prefix .. entry.name .. "/", list)
     elseif entry.type == "file" then
       list[#list + 1] = prefix .. entry.name

@@ -18,7 +18,7 @@ function M.look(path)
   if status == "io" then error(("%s: %s"):format(path, message), 0) end
   if not found then return nil, ("%s: %s"):format(path, message) end
   local about <const> = path ~= "-" and files.stat(path)
-  if about and about.type == "file" then path = files.check(path, uv.fs_realpath(path)) end
+  if about and about.type == "file" then path = uv.fs_realpath(path) or path end -- only for the report
   local members
   if found.members then members = json.array(found.members) end
   return {

@@ -497,7 +497,7 @@ local function inspect_saved_log(given)
 end
 
 local function inspect(given)
-  local about <const> = files.stat(given.inspect)
+  local about <const> = given.inspect ~= "-" and files.stat(given.inspect)
   if given.inspect == "-" or about and about.type ~= "directory" then return inspect_backup(given) end
   if require("kvserver.admin.saved_log.catalog").folders(given.inspect)[1] then return inspect_saved_log(given) end
   -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.

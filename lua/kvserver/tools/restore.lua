@@ -139,7 +139,7 @@ local function check_restore_options(complete)
 end
 
 local function warn_about_clock(source, report)
-  local about <const> = files.stat(source)
+  local about <const> = source ~= "-" and files.stat(source)
   if report.is_ahead or about and about.mtime.sec > os.time() + CLOCK_TOLERANCE_SECONDS then
     warn("%s is newer than the clock of this machine (%s). If this clock is behind, set it and restore again; "
       .. "otherwise indices and fencing tokens can go back", source, os.date "!%Y-%m-%d %H:%M UTC")
@@ -192,7 +192,8 @@ end
 
 -- Returns the temporary backup for a saved log; nil if the source is to be read as it is.
 local function replay(complete, source, at)
-  if not at and not require("kvserver.admin.saved_log.catalog").folders(source)[1] then return nil end
+  local is_saved_log <const> = source ~= "-" and require("kvserver.admin.saved_log.catalog").folders(source)[1]
+  if not at and not is_saved_log then return nil end
   if files.lstat(complete.data .. "/FORMAT") then return nil end -- the target is refused, so a replay would be wasted
   return replay_to_file(source, at)
 end

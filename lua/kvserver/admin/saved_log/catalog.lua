@@ -52,7 +52,10 @@ function M.parse_folder_name(name)
   return cluster or name:match "^log%-(%x+)$", tonumber(number or 1)
 end
 
-local function is_folder(path)
+--- Returns whether a directory is one folder of a saved log.
+-- @tparam string path
+-- @treturn boolean
+function M.is_folder(path)
   for _, name in ipairs(files.names(path)) do
     if name == format.END_NAME or format.sequence_of(name) then return true end
   end
@@ -72,11 +75,11 @@ end
 function M.folders(path)
   path = path:gsub("(.)/+$", "%1")
   if M.is_data_directory(path) then return {} end
-  if is_folder(path) then return { path } end
+  if M.is_folder(path) then return { path } end
   local found <const> = {}
   for _, name in ipairs(files.names(path)) do
     local folder <const> = path .. "/" .. name
-    if M.parse_folder_name(name) and is_folder(folder) then found[#found + 1] = folder end
+    if M.parse_folder_name(name) and M.is_folder(folder) then found[#found + 1] = folder end
   end
   return found
 end

@@ -50,7 +50,7 @@ local function check_directory(directory)
   if catalog.is_data_directory(directory) then
     error(directory .. ": is the data directory of a node; use a directory of its own, on another machine", 0)
   end
-  if catalog.folders(directory)[1] == directory then
+  if catalog.is_folder(directory) then
     error(directory .. ": is one folder of a saved log; name the directory above it", 0)
   end
 end

@@ -169,7 +169,8 @@ function M.destination(target)
   end
   local about <const> = files.stat(target)
   if about and about.type == "directory" then error(target .. ": expected a file, got a directory", 0) end
-  if about then target = files.check(target, uv.fs_realpath(target)) end -- a symbolic link stays a link
+  local is_link <const> = about and (files.lstat(target) or about).type == "link"
+  if is_link then target = files.check(target, uv.fs_realpath(target)) end -- a symbolic link stays a link
   local directory <const> = target:match "^(.*/)" or "."
   remove_leftovers(directory) -- first, because they can be the reason why the disk is full
   local self <const> = create_locked(directory, target)
