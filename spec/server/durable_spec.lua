@@ -123,9 +123,10 @@ describe("a node with a data directory", function()
 
   it("takes snapshots at the threshold, and deletes the log segments that the snapshots cover", function()
     local dir <close> = directory.new()
+    local value <const> = ("v"):rep(150) -- a snapshot is due only if the five entries are larger than the last one
     do
       local node <close> = node_on(dir, { snapshot_threshold = 5 })
-      for i = 1, 300 do node:put("a", ("v"):rep(50) .. i) end
+      for i = 1, 300 do node:put("a", value .. i) end
       local status
       wait_until(function()
         status = node.server:status()
@@ -139,7 +140,7 @@ describe("a node with a data directory", function()
       wait_until(function() return #dir:names "snap" == 1 end)
     end
     local node <close> = node_on(dir, { snapshot_threshold = 5 })
-    assert.equal(http.value_body(("v"):rep(50) .. 300, 3, 302), node:ask("GET /kv/a").body)
+    assert.equal(http.value_body(value .. 300, 3, 302), node:ask("GET /kv/a").body)
   end)
 
   it("takes a snapshot on request, and loads the snapshot at its next start", function()
