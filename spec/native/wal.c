@@ -2,7 +2,8 @@
  * spec runs them. So a spec can act while a job is unfinished.
  *
  *   local wal = require "native.wal"
- *   local w <close> = wal.open(disk [, {segment_bytes =, cache_bytes =, seed =, records_end =}])     or nil, status, message
+ *   local w <close> = wal.open(disk [, {segment_bytes =, cache_bytes =, seed =, records_end =, skips_before =}])
+ *                                or nil, status, message
  *   w has the methods of all storages: see raft_storage.c
  *   w:step() -> boolean          runs the submitted job and reports its completion to the log; false if there is none
  *   w:job() -> boolean           true while a submitted job is not complete
@@ -12,6 +13,7 @@
  *   w:make_space()  w:disk_full() -> boolean  w:full() -> boolean  w:space() -> bytes  w:want_space(bytes)
  *   w:reserve(bytes)  w:is_short(index) -> boolean
  *   w:check()                    runs a check of the files
+ *   w:read_tail()                reads the segments that were skipped because of `skips_before`
  *   w:damaged_until() -> index
  *   w:failure() -> error message | nil
  *   w:seal() -> true | nil, status, message      closes the log as in a clean shutdown
@@ -91,7 +93,8 @@ static int open_wal(lua_State *L) {
   struct lua_disk *disk = lua_disk_check(L, 1);
   struct wal_options options = {.segment_bytes = option(L, "segment_bytes", SEGMENT_BYTES_DEFAULT),
                                 .cache_bytes_max = option(L, "cache_bytes", CACHE_BYTES_DEFAULT),
-                                .seed = option(L, "seed", 0)};
+                                .seed = option(L, "seed", 0),
+                                .skips_before = option(L, "skips_before", 0)};
   if (lua_istable(L, 2)) {
     lua_getfield(L, 2, "records_end");
     options.records_end = lua_toboolean(L, -1);
@@ -144,6 +147,15 @@ static int check(lua_State *L) {
   struct wal *wal = check_handle(L)->wal;
   wal_check_run(wal_check_begin(wal));
   wal_check_done(wal);
+  return 0;
+}
+
+static int read_tail(lua_State *L) {
+  struct wal *wal = check_handle(L)->wal;
+  struct wal_tail_job *job = wal_tail_begin(wal, UINT64_MAX);
+  if (job == NULL) return 0;
+  wal_tail_run(job);
+  wal_tail_done(wal);
   return 0;
 }
 
@@ -276,6 +288,7 @@ static const luaL_Reg methods[] = {{"step", step},
                                    {"job", job},
                                    {"run_job", run_job},
                                    {"check", check},
+                                   {"read_tail", read_tail},
                                    {"damaged_until", damaged_until},
                                    {"job_done", job_done},
                                    {"step_spare", step_spare},

@@ -6,7 +6,7 @@ local FINGERPRINT_COUNT_AT <const> = 64 -- in the body of /backup/log
 
 local function start(nodes, config)
   config = config or {}
-  config.nodes, config.segment_bytes = nodes, 8192
+  config.nodes, config.segment_bytes = nodes, config.segment_bytes or 8192
   config.snapshot_tail = config.snapshot_tail or 0
   config.snapshot_long_tail = config.snapshot_long_tail or TAIL
   return etcd.cluster(config)
@@ -55,6 +55,16 @@ describe("the long tail", function()
       snapshot(c, n)
       assert.equal(TAIL, tail_of(c, n))
     end
+  end)
+
+  it("has at most 128 MiB #long", function()
+    local c <close> = start(1, { segment_bytes = 8 << 20 })
+    local value <const> = ("v"):rep(1 << 20)
+    for _ = 1, 135 do
+      assert.equal(200, c:ask("PUT /kv/0?raw", value).status)
+    end
+    snapshot(c, 1)
+    assert.equal(127, tail_of(c, 1)) -- an entry is slightly larger than its value
   end)
 
   it("is read only after a start, and readers are told to wait for it #long", function()
