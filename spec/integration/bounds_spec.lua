@@ -51,7 +51,7 @@ describe("a node", function()
   it("compacts its log when one large value is overwritten many times #long", function()
     local dir <close> = directory.new()
     local node <close> = child.node { "--data", dir.path .. "/data", "--segment-bytes", "4194304" }
-    write(node, 80, 1000000)
+    write(node, 280, 1000000) -- the snapshots cover more than the 128 MiB that stay
     local c <close> = client.connect("127.0.0.1:" .. node.port)
     assert(task.wait_until(function() return c:status().first_index > 1 end, WAIT_MS), "the log was not compacted")
     stop(node)
