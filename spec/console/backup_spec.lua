@@ -61,7 +61,7 @@ describe("the command backup", function()
       if name == path then return nil, "EIO: i/o error: " .. name, "EIO" end
       return lstat(name)
     end
-    assert.matches("cannot be examined (i/o error)", select(2, pcall(backup, "/kv")), 1, true)
+    assert.matches("/kv: i/o error", select(2, pcall(backup, "/kv")), 1, true)
     restore()
     function io.open(name, mode) return open(name == path and dir.path or name, mode) end -- luacheck: ignore 122
     assert.matches("cannot be read (Is a directory)", select(2, pcall(backup, "/kv")), 1, true)

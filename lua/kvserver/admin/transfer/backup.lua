@@ -72,9 +72,8 @@ local function check_replaceable(path, cluster)
   local function refuse(what)
     error(("%s: %s, so it is not replaced; move it away, or name another file or a directory"):format(path, what), 0)
   end
-  local about <const>, why <const>, code <const> = uv.fs_lstat(path)
-  if code == "ENOENT" then return end
-  if not about then refuse(("cannot be examined (%s)"):format(files.reason(why))) end
+  local about <const> = files.lstat(path)
+  if not about then return end
   if about.type ~= "file" then refuse "does not lead to a regular file" end
   local file <close>, problem = io.open(path, "rb")
   local head
