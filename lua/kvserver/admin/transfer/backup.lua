@@ -16,7 +16,6 @@ local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local rotation = require "kvserver.admin.transfer.rotation"
 local space = require "kvserver.admin.transfer.space"
 local spool = require "kvserver.admin.transfer.spool"
-local uv = require "luv"
 
 local M = {}
 
