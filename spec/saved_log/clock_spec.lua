@@ -157,12 +157,15 @@ describe("--keep", function()
     local w <close> = saved_log.world()
     w:follow { keep = 2 }
     local index <const> = w:save(w.node:put("a", "1"))
-    for days = 2, 6, 2 do
+    for days = 2, 8, 2 do
+      local later <const> = w:save(w.node:put("a", "later"))
       w.own_error_ms = days * times.DAY_MS
-      w:save(w.node:put("a", "later"))
-      w:save(w.node:put("a", "still later"))
+      w:wait(function()
+        local list <const> = w:catalog().backups
+        return list[#list].index == later
+      end)
     end
-    assert.same({ { a = "1" }, 1 }, { w:keys(index), #w:catalog().backups })
+    assert.same({ { a = "1" }, {} }, { w:keys(index), w.deleted })
   end)
 end)
 

@@ -4,7 +4,7 @@
 --     backups.prune(saved, 14, position, print)
 --
 -- Backups are deleted by their age, not by their number, so neither gaps nor a runaway writer can push good ones out.
--- The time is that on which the clocks agree, or else that of the clock that is furthest behind.
+-- The time is that on which the clocks agree, or else the time of this machine.
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
 local datadir = require "kvserver.datadir"
@@ -28,7 +28,7 @@ local verdicts <const> = {} -- by the path of a backup: the `version` of the fil
 -- @tparam table position the current position (kvserver.admin.saved_log.format)
 -- @treturn integer
 function M.time_at(position)
-  return position.time_ms ~= timeline.NO_TIME and position.time_ms or position.earliest_ms or times.now()
+  return position.time_ms ~= timeline.NO_TIME and position.time_ms or times.now()
 end
 
 -- ---- verifying ----
@@ -168,7 +168,9 @@ end
 -- earlier one, are ignored. A step to the next backup counts as a day at most, and a leap does not count. So one jump
 -- adds at most a day; that day is kept in addition if only one clock has vouched for a time.
 local function list_old_enough(listed, keep, position)
-  local now_ms <const>, days <const> = M.time_at(position), {}
+  local now_ms, days <const> = M.time_at(position), {}
+  -- While the clocks disagree, a day has passed only if it has on all of them.
+  if position.time_ms == timeline.NO_TIME and keep > 1 then now_ms = position.earliest_ms or now_ms end
   for _, backup in ipairs(listed) do
     local is_in_order <const> = not days[1] or days[#days].time_ms <= backup.time_ms
     if backup.kind == "daily" and backup.time_ms <= now_ms and is_in_order then days[#days + 1] = backup end
