@@ -1,13 +1,14 @@
 -- Tests that the times of a saved log do not depend on one clock.
 local clock = require "kvserver.admin.saved_log.clock"
 local clocks = require "kvserver.admin.clocks"
-local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
+local nodes = require "spec.support.nodes"
 local remote = require "kvserver.tools.console.remote"
 local report = require "kvserver.admin.saved_log.report"
 local saved_log = require "spec.support.saved_log"
 local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local HOUR_MS <const>, YEAR_MS <const> = 3600000, 365 * times.DAY_MS
@@ -48,11 +49,10 @@ describe("the clock of a saved log", function()
   end
 
   it("asks the members behind one endpoint, and again at once if a poll shows a jump #long", function()
-    local c <close> = cluster.start { size = 3 }
-    local errors_ms <const> = {}
-    local node <close> = assert(remote.new(c:url "n1", { retry_ms = 60000 }))
+    local c <close>, errors_ms <const> = nodes.cluster(), {}
+    local node <close> = assert(remote.new(c.peers.n1, { retry_ms = 60000 }))
     assert(node:http():put("a", "1").ok) -- only a cluster with a committed entry has an id
-    for name in ("n1 n2 n3"):gmatch "%S+" do wait_until(function() return (c:status(name) or {}).keys == 1 end) end
+    for _, server in pairs(c.servers) do wait_until(function() return server:stats().keys == 1 end) end
     local id <const> = assert(node:http():cluster()) and node:http().last_cluster
     local _ <close> = saved_log.replace(clocks, "reading", function(read, name, ...)
       local reading <const>, ms <const> = read(name, ...), errors_ms[name] or 0
@@ -68,10 +68,11 @@ describe("the clock of a saved log", function()
   end)
 
   it("counts a node with two addresses once, and no node of another cluster", function()
+    local _ <close> = virtual_time.start() -- a member has only a second to respond
     local own <close> = http.node()
     local other <close> = http.node()
     local port <const> = own.server:port()
-    local node <close> = assert(remote.new(("127.0.0.1:%d,localhost:%d,127.0.0.1:%d"):format(port, port,
+    local node <close> = assert(remote.new(("127.0.0.1:%d,127.1:%d,127.0.0.1:%d"):format(port, port,
       other.server:port()), { retry_ms = 60000 }))
     local agreed <close> = clock.open(node)
     assert.equal(0, hours_ahead(agreed, own:ask("GET /healthz").headers["x-cluster"], 0))
