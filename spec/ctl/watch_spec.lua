@@ -5,7 +5,9 @@ local cluster = require "kvserver.cluster"
 local ctl = require "kvserver.tools.ctl"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
+local http = require "spec.support.http"
 local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
 local texts = require "kvserver.base.texts"
@@ -170,6 +172,14 @@ describe("kvctl watch", function()
     for i, key in ipairs { "a", "b", "c", "a" } do c:put(key, "v" .. i) end
     assert.equal("put b = v2\nput c = v3\nput a = v4\n",
       output_of(start("--prefix", "", "--after", 0, "--settle", "1h", "--count", 4)))
+  end)
+
+  it("exits with 1 if changes are missing #long", function()
+    local short <close> = http.node { watch_history_bytes = 65536 }
+    for _ = 1, 3 do short:put("k", ("x"):rep(60000)) end
+    local result <const> = kvctl.run({ endpoints = short:url() }, "watch", "k", "--after", "1")
+    assert.equal(1, result.code)
+    assert.matches("no longer in the cluster's history", result.stderr)
   end)
 
   it("exits with 1 for an index beyond the end of the log", function()
