@@ -3,6 +3,7 @@
  *
  *   start()   stop()   now_ns()
  *   advance(ms)   moves the clock, as if the calling code took this long
+ *   hold(count)   adds to the number of jobs that luv runs on worker threads; this module cannot see them
  *   show_log()    prints the whole log from now on, and not only the errors
  *
  * The clock stands still while code runs, while a job of a worker thread runs, and while the process is stopped. So
@@ -62,6 +63,7 @@ static struct {
   bool shows_log;
   struct list deadlines;   /* struct deadline, earliest first */
   struct list jobs;        /* struct job: jobs whose `done` has not run yet */
+  lua_Integer luv_jobs;    /* see hold() */
   struct io_timer *keeper; /* a real timer that keeps libuv polling; NULL: the clock is not running */
   int echo;                /* a UDP socket that is connected to itself */
   uint64_t now_ns;
@@ -259,7 +261,7 @@ static void pass_time(uv_loop_t *uv) {
 static uint64_t poll_events(struct io_loop *loop, bool wait) {
   if (state.keeper == NULL) return state.real->poll(loop, wait);
   uint64_t start_ns = state.now_ns;
-  bool has_jobs = !list_empty(&state.jobs);
+  bool has_jobs = !list_empty(&state.jobs) || state.luv_jobs > 0;
   /* How often the loop spins beside a job depends on the speed of the machine, so such turns do not count. */
   if ((wait || !has_jobs) && ++state.busy_turns > FREE_TURNS && state.busy_turns % TURNS_PER_MS == 0)
     state.now_ns += NS_PER_MS;
@@ -328,6 +330,11 @@ static int clock_advance(lua_State *L) {
   return 0;
 }
 
+static int clock_hold(lua_State *L) {
+  state.luv_jobs += luaL_checkinteger(L, 1);
+  return 0;
+}
+
 static int clock_show_log(lua_State *L) {
   (void)L;
   state.shows_log = true;
@@ -339,6 +346,7 @@ int luaopen_native_clock(lua_State *L) {
   static const luaL_Reg functions[] = {{"start", clock_start},
                                        {"stop", clock_stop},
                                        {"advance", clock_advance},
+                                       {"hold", clock_hold},
                                        {"now_ns", clock_now_ns},
                                        {"show_log", clock_show_log},
                                        {"__gc", clock_stop},

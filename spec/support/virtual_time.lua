@@ -17,6 +17,21 @@ local M = {}
 local real_hrtime <const> = uv.hrtime
 local users = 0
 
+-- The program runs these calls on a worker thread, by passing a callback. The clock must wait for them, or a slow disk
+-- would let virtual seconds pass.
+for _, name in ipairs { "fs_fsync", "fs_fdatasync", "fs_unlink" } do
+  local call <const> = uv[name]
+  uv[name] = function(file, on_done)
+    if not on_done then return call(file) end
+    local request <const>, why <const>, code <const> = call(file, function(...)
+      clock.hold(-1)
+      on_done(...)
+    end)
+    if request then clock.hold(1) end
+    return request, why, code
+  end
+end
+
 local Use = {}
 Use.__index = Use
 

@@ -24,6 +24,20 @@ describe("the virtual time of a spec", function()
     assert.equal(0, elapsed_ms())
   end)
 
+  it("stands still while a worker thread of luv syncs a file", function()
+    local dir <close> = directory.new()
+    local fd <const> = assert(uv.fs_open(dir.path .. "/file", "w", 384))
+    local elapsed_ms <const> = virtual_time.stopwatch()
+    for _ = 1, 3 do
+      local done <const> = task.event()
+      assert(uv.fs_write(fd, "text"))
+      assert(uv.fs_fsync(fd, function() done:set() end))
+      assert(done:wait(1))
+    end
+    uv.fs_close(fd)
+    assert.equal(0, elapsed_ms())
+  end)
+
   it("passes although a task is always ready", function()
     local busy <const> = task.spawn(function() while true do task.yield() end end)
     local elapsed_ms <const> = virtual_time.stopwatch()
