@@ -155,7 +155,7 @@ add("strict-hides-failure", "with --strict, an undecided scenario hides the exit
 
 add("crash-after-pass", "a seed passes although its process fails afterwards",
   "scenario/campaign", "fails if the process of a seed fails after its scenario has passed",
-  RUN .. "campaign.lua", 'if not one or not ended.has_succeeded and one.verdict ~= "fail" then', "if not one then")
+  RUN .. "search.lua", 'if not one or not ended.has_succeeded and one.verdict ~= "fail" then', "if not one then")
 
 add("doubt-of-earlier-test", "the doubt of a failed test makes a later test pending",
   "scenario/busted_scenario", "gives its verdict to a test, wherever it is declared",

@@ -21,7 +21,7 @@ local function words_of(options)
   local words <const> = {}
   for _, row in ipairs(runner.options) do
     local value <const> = options[row.flag:sub(3):gsub("-", "_")]
-    if value and row.flag ~= "--junit" and (row.flag ~= "--jobs" or options.seeds or options.shrink) then
+    if value and row.flag ~= "--junit" and (row.flag ~= "--jobs" or runner.uses_jobs(options)) then
       words[#words + 1] = row.flag .. "="
         .. (type(value) == "table" and ("%d..%d"):format(value.first, value.last) or tostring(value))
     end

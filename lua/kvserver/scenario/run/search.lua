@@ -1,0 +1,280 @@
+--- Runs a test with one seed after the other, on all processors, until a seed fails. The test is a scenario, a test of
+-- busted or a plain script.
+--
+--     local program = { arguments = { "--script", "mine.lua", "--worker" } }
+--     local search = searches.continue(program, searches.outcome_of(result))   -- a plain run
+--     local search = searches.over(program, { first = 1, last = 1000 })        -- --seeds
+--     print(search:verdict())
+--
+-- Each seed has a child process (kvserver.scenario.run.children), so that no seed sees the variables of another one.
+-- The child gets --seed=N as its last argument, and calls M.send.
+--
+-- A plain run ends after a fixed amount of work. The work is counted and not timed, and the outcomes are added in the
+-- order of their seeds. So the result depends neither on the number of processors nor on the load of the machine.
+--
+-- A program is a table with these fields:
+--
+--   arguments   the first arguments of each child
+--   env         further variables of its environment
+--   repeated    a program that also writes a report (default: this one); false if no seed is to be repeated
+--   jobs        the number of parallel children (default: one per processor)
+local blind_spots = require "kvserver.scenario.verbs.blind_spots"
+local children = require "kvserver.scenario.run.children"
+local progress = require "kvserver.base.progress"
+local report = require "kvserver.scenario.run.report"
+local uv = require "luv"
+local verdicts = require "kvserver.scenario.run.verdict"
+
+local M = {}
+
+-- A unit of work is about a millisecond of processor time.
+local SEED_WORK <const>, EVENT_WORK <const>, OPERATION_WORK <const> = 30, 0.006, 0.4
+-- A plain run ends after this much work, or after this many seeds that were not replaced.
+local WORK_MAX <const>, SEEDS_MAX <const> = 5000, 100
+-- As long as all seeds were replaced, it continues up to this much work, and for at least this many seeds.
+local REPLACED_WORK_MAX <const>, REPLACED_SEEDS_MIN <const> = 3 * WORK_MAX, 10
+local SKIPPED_SEEDS_MAX <const> = 10
+local CHILD_TIMEOUT_MS <const> = 600000
+-- In a range of at least this many seeds, each event of kv.sometimes must happen at least once.
+local SOMETIMES_SEEDS_MIN <const> = 50
+
+-- ---- one seed ----
+
+--- Returns whether a cluster is simulated and has had random faults, so that another seed would test something else.
+-- @tparam ?table cluster
+-- @treturn boolean
+function M.has_random_faults(cluster)
+  return cluster ~= nil and cluster.world.virtual == true and cluster.nemeses_count ~= nil and not cluster.plan
+end
+
+--- Returns the part of a result that a search needs.
+-- @tparam table result see kvserver.scenario.run.execution
+-- @treturn table some of its fields, and `work`. There are two further verdicts, for seeds that prove nothing by
+-- chance: "idle" (a nemesis has caused no fault) and "discarded"
+function M.outcome_of(result)
+  local verdict = result.verdict
+  if result.is_chance then verdict = result.is_discarded and "discarded" or "idle" end
+  return {
+    seed = result.seed, verdict = verdict, why = verdicts.text(result), ms = result.ms, operations = result.operations,
+    happened = result.happened, kept = result.kept, counts = result.counts, gap_ms = result.gap_ms,
+    warnings = result.warnings, blind_spots = result.blind_spots,
+    last_lines = verdict ~= "pass" and report.ending { lines = result.lines } or nil,
+    work = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK,
+  }
+end
+
+--- Sends the outcome of its seed from a child to the search.
+-- @tparam table outcome a result of M.outcome_of
+function M.send(outcome)
+  children.send("seed", outcome)
+end
+
+-- Returns the outcome of a seed; after a crash, only seed, verdict and why.
+local function run_child(forking, seed)
+  local ended <const> = forking:run("--seed=" .. seed, CHILD_TIMEOUT_MS)
+  local one = ended.messages[1] and ended.messages[1].value
+  if not one or not ended.has_succeeded and one.verdict ~= "fail" then
+    one = { verdict = "fail", why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
+  end
+  one.seed = seed
+  return one
+end
+
+--- Runs a single seed in a child process.
+-- @tparam table program
+-- @tparam integer seed
+-- @treturn table its outcome
+function M.run_alone(program, seed)
+  local forking <close> = children.forking(program.arguments, { env = program.env, keeps_errors = true })
+  local one <const> = run_child(forking, seed)
+  forking:finish()
+  return one
+end
+
+-- ---- many seeds ----
+
+local Search = {}
+Search.__index = Search
+
+local function new(program, first_seed)
+  return setmetatable({
+    program = program, jobs = program.jobs or uv.available_parallelism(), started_ns = uv.hrtime(),
+    first_seed = first_seed, done = 0, work = 0, ms = 0, operations = 0, happened = {}, counts = {}, blind_spots = {},
+    verdicts = {}, -- a verdict -> the number of its seeds
+    first = {},    -- a verdict -> the outcome of its first seed
+  }, Search)
+end
+
+function Search:count(verdict)
+  return self.verdicts[verdict] or 0
+end
+
+function Search:add(one)
+  self.done, self.verdicts[one.verdict] = self.done + 1, self:count(one.verdict) + 1
+  self.first[one.verdict] = self.first[one.verdict] or one
+  if not one.ms then return end
+  self.work, self.ms, self.operations = self.work + one.work, self.ms + one.ms, self.operations + one.operations
+  for name, count in pairs(one.counts) do self.counts[name] = (self.counts[name] or 0) + count end
+  if not self.warnings and one.warnings and one.warnings[1] then self.warnings = one.warnings end
+  if one.gap_ms then self.gap_ms = math.max(self.gap_ms or 0, one.gap_ms) end
+  for name, happened in pairs(one.happened) do
+    self.happened[name] = (self.happened[name] or 0) + (happened and 1 or 0)
+  end
+  blind_spots.merge(self.blind_spots, one.blind_spots)
+end
+
+-- Returns the share of the search that is done; 1 or more at its end.
+function Search:share()
+  if self.first.fail then return 1 end
+  -- A world that lacks a feature skips each seed.
+  if self:count "skipped" == self.done and self.done >= SKIPPED_SEEDS_MAX then return 1 end
+  if self.last_seed then return self.done / (self.last_seed - self.first_seed + 1) end
+  local tested <const> = self:count "pass" + self:count "undecided"
+  if tested == 0 then return math.min(self.work / REPLACED_WORK_MAX, self.done / REPLACED_SEEDS_MIN) end
+  return math.max(self.work / WORK_MAX, tested / SEEDS_MAX)
+end
+
+function Search:describe_progress()
+  local seconds <const>, share <const> = (uv.hrtime() - self.started_ns) / 1e9, self:share()
+  local total <const> = self.last_seed and (" of %d"):format(self.last_seed - self.first_seed + 1) or ""
+  return ("%d%s seeds, %.1f/s, %.0f s left"):format(self.done, total, self.done / seconds,
+    share > 0 and math.max(0, seconds / share - seconds) or 0)
+end
+
+-- Runs seeds until the search ends. The outcome of a seed waits until those of all earlier seeds are added.
+function Search:run()
+  local next_seed, waiting <const> = self.first_seed + self.done, {}
+  local has_failure = false -- a later seed cannot change the result then
+  local function work()
+    local forking <close> = children.forking(self.program.arguments,
+      { env = self.program.env, keeps_errors = not self.last_seed })
+    while self:share() < 1 and not has_failure and next_seed <= (self.last_seed or math.maxinteger) do
+      next_seed = next_seed + 1
+      local one <const> = run_child(forking, next_seed - 1)
+      waiting[one.seed], has_failure = one, has_failure or one.verdict == "fail"
+      while self:share() < 1 and waiting[self.first_seed + self.done] do
+        local seed <const> = self.first_seed + self.done
+        self:add(waiting[seed])
+        waiting[seed] = nil
+      end
+    end
+    forking:finish()
+  end
+  local _ <close> = progress.follow(function() return self:describe_progress() end)
+  children.in_parallel(self.jobs, work)
+end
+
+--- Runs a seed again, for its report, whose folder it adds to the outcome.
+-- @tparam table one the outcome of the seed
+-- @treturn boolean false if the seed had another verdict this time
+function Search:repeat_seed(one)
+  if one.kept or not one.ms or self.program.repeated == false then return true end
+  local again <const> = M.run_alone(self.program.repeated or self.program, one.seed)
+  one.kept = again.kept
+  return again.verdict == one.verdict
+end
+
+local UNREPEATABLE <const> = "\nthis seed did not fail again, so the scenario depends on something else, such as a "
+  .. "file or the real time"
+
+--- Runs a range of seeds.
+-- @tparam table program
+-- @tparam table seeds `first` and `last`
+-- @tparam boolean checks_events whether an event of kv.sometimes that happens with no seed is a failure
+-- @return the search
+function M.over(program, seeds, checks_events)
+  local self <const> = new(program, seeds.first)
+  self.last_seed, self.checks_events = seeds.last, checks_events
+  self:run()
+  local failure <const> = self.first.fail
+  if failure and not self:repeat_seed(failure) then failure.why = failure.why .. UNREPEATABLE end
+  return self
+end
+
+local function continue(program, first, jobs)
+  local self <const> = new(program, first.seed)
+  self.jobs = jobs or self.jobs
+  self:add(first)
+  self:run()
+  local failure <const> = self.first.fail
+  if not failure or failure == first then return self end
+  -- The children must not be blamed for what the first run had and they lack, such as the effects of an earlier test.
+  local control <const> = M.run_alone(program, first.seed)
+  if control.verdict == "fail" then
+    local single <const> = new(program, first.seed)
+    single:add(first)
+    single.warnings = { table.unpack(first.warnings or {}) }
+    table.insert(single.warnings, "no further seeds were tried, because this seed fails in a process of its own: "
+      .. control.why:match "[^\n]*")
+    return single
+  end
+  if self:repeat_seed(failure) then return self end
+  if self.jobs > 1 then return continue(program, first, 1) end -- parallel runs can share a file or a port
+  failure.why = failure.why .. UNREPEATABLE
+  return self
+end
+
+--- Continues a plain run with the seeds after its own.
+-- @tparam table program
+-- @tparam table first the outcome of the run, which this process has done
+-- @return the search
+function M.continue(program, first)
+  return continue(program, first)
+end
+
+-- ---- the result ----
+
+--- Returns the seeds that were tried, such as "seeds 7 to 106".
+-- @treturn string
+function Search:range()
+  if self.done == 1 then return "seed " .. self.first_seed end
+  return ("seeds %d to %d"):format(self.first_seed, self.first_seed + self.done - 1)
+end
+
+--- Describes the seeds that prove nothing by chance.
+-- @treturn {string,...} lines
+function Search:replaced()
+  local lines <const>, discarded <const> = {}, self.first.discarded
+  if self.first.idle then lines[1] = ("a nemesis caused no fault: in %d seeds"):format(self.verdicts.idle) end
+  if discarded then
+    table.insert(lines, ("discarded: %d seeds; seed %d: %s"):format(self.verdicts.discarded, discarded.seed,
+      discarded.why:match "[^\n]*"))
+  end
+  return lines
+end
+
+-- Returns the verdicts of single seeds that make the search undecided.
+local function doubtful_verdicts(self)
+  local passes <const> = self:count "pass"
+  if not self.last_seed and passes > 0 then return { "undecided" } end
+  -- A nemesis with rare faults has none in some runs. That is no reason for doubt if most runs have passed with faults.
+  local list <const> = { "undecided", "skipped" }
+  if self:count "idle" > passes then table.insert(list, "idle") end
+  if passes == 0 then table.insert(list, "discarded") end
+  return list
+end
+
+--- Judges the search.
+-- @treturn string "pass", "fail", "undecided" or "skipped"
+-- @treturn ?string the reason
+-- @treturn ?table the outcome of the seed that shows it
+function Search:verdict()
+  local failure <const> = self.first.fail
+  if failure then return "fail", ("seed %d: %s"):format(failure.seed, failure.why), failure end
+  if self:count "skipped" == self.done then return "skipped", self.first.skipped.why end
+  local missing <const> = self.checks_events and report.missing_events(self.happened)
+  if missing and self.done - self:count "skipped" >= SOMETIMES_SEEDS_MIN then
+    return "fail", ("this did not happen with any seed: %s"):format(missing)
+  end
+  local reasons <const>, example = {}, nil
+  for _, verdict in ipairs(doubtful_verdicts(self)) do
+    local one <const> = self.first[verdict]
+    example = example or one
+    reasons[#reasons + 1] = one and ("%d of %d seeds are %s; seed %d: %s"):format(self.verdicts[verdict], self.done,
+      verdict, one.seed, one.why)
+  end
+  if not example then return "pass" end
+  return "undecided", table.concat(reasons, "\n"), example
+end
+
+return M
