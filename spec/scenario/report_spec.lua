@@ -94,6 +94,16 @@ describe("--report in sim", function()
     assert.matches("\n  seed 1: held \\xff\n", child.run({ "--script", file.path, "--seeds", "1..2" }).stdout)
   end)
 
+  it("writes only characters that XML allows into a JUnit file", function()
+    local dir <close> = directory.new()
+    require("kvserver.scenario.run.report").junit(dir.path .. "/junit.xml", { file = "\1" }, {
+      { name = "key \xff\xed\xa0\x80", world = "sim", verdict = "fail", why = "<\u{ffff}\u{fffe}\u{fffd}\0>" },
+    })
+    local xml <const> = dir:read "junit.xml"
+    assert.matches([[classname="\x01" name="key \xff\xed\xa0\x80 (sim)"]], xml, 1, true)
+    assert.matches('message="&lt;\\u{ffff}\\u{fffe}\u{fffd}\\0&gt;"', xml, 1, true)
+  end)
+
   it("links to the newest report, and replaces an older report of the same run", function()
     local dir <close> = directory.new()
     run(true, "--report", dir.path)

@@ -187,8 +187,12 @@ end
 
 local ESCAPES <const> = { ["<"] = "&lt;", [">"] = "&gt;", ["&"] = "&amp;", ['"'] = "&quot;" }
 
+-- XML 1.0 allows only UTF-8, and even as references neither most control characters nor U+FFFE and U+FFFF.
 local function escape(text)
-  return (tostring(text):gsub('[<>&"]', ESCAPES):gsub("[%z\1-\8\11\12\14-\31]", "?"))
+  local allowed <const> = texts.terminal(tostring(text), true):gsub("\xef\xbf[\xbe\xbf]", function(character)
+    return ("\\u{%x}"):format(utf8.codepoint(character))
+  end)
+  return (allowed:gsub('[<>&"]', ESCAPES))
 end
 
 local function test_case(result, options)
