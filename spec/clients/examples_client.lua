@@ -28,7 +28,7 @@ describe("the example", function()
     end)
 
     it(name .. " passes with --fixed", function()
-      local done <const> = kvserver("--test", "--same-data", "--for", "5m", "--", interpreter, path, "--fixed")
+      local done <const> = kvserver("--test", "--for", "5m", "--", interpreter, path, "--fixed")
       assert.equal(0, done.code, done.stdout)
     end)
   end

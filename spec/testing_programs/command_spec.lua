@@ -104,7 +104,7 @@ describe("kvserver --test", function()
   end)
 
   it("names a fault without the id of a lease #long", function()
-    local done <const> = test(dir, with("--jobs", "4", "--report", "r"), [[
+    local done <const> = test(dir, with("--no-same-data", "--jobs", "4", "--report", "r"), [[
       id=$(curl -sfL --retry 99 --retry-all-errors $KVSERVER_URL/leases -d '{"ttl":"1h"}' | grep -oP '"lease":\K\d+')
       curl -sf -X PUT "$KVSERVER_URL/kv/jobs/$id?raw" -d v]])
     assert.matches("run again: kvserver --test --fault 'lose_response:1:PUT:key=jobs/*'", done.stdout, 1, true)
@@ -120,7 +120,7 @@ describe("kvserver --test", function()
 
   it("says so if a failure does not repeat #long", function()
     local done <const> = test(dir, with("--jobs", "1", "--report", "r"),
-      "curl -s $KVSERVER_URL/kv/k; echo >>runs; test $(wc -l <runs) != 2")
+      "curl -s $KVSERVER_URL/kv/k; echo >>runs; test $(wc -l <runs) != 3") -- two runs have no fault
     assert.equal(1, done.code)
     assert.matches("exited with 1\n.*the same run passed when it ran alone.*tried 5 of 5 faults", done.stdout)
   end)
@@ -150,7 +150,7 @@ describe("kvserver --test", function()
   it("prints and writes the groups so far when it is interrupted #long", function()
     dir:write("app.sh", [[
       echo >>runs; curl -s $KVSERVER_URL/kv/k
-      case $(wc -l <runs) in 1) ;; 2) exit 4 ;; 3) exit 5 ;; *) touch waiting; exec sleep 1000 ;; esac]])
+      case $(wc -l <runs) in 1 | 2) ;; 3) exit 4 ;; 4) exit 5 ;; *) touch waiting; exec sleep 1000 ;; esac]])
     local run <close> = start(dir, with("--keep-going", "--jobs", "1", "--report", "r", "--junit", "j.xml"),
       ". ./app.sh")
     wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
@@ -165,7 +165,7 @@ describe("kvserver --test", function()
 
   it("prints and writes the results so far when a worker dies, and does not pass #long", function()
     local run <close> = start(dir, with("--jobs", "1", "--report", "r", "--junit", "j.xml"),
-      "echo >>runs; curl -s $KVSERVER_URL/kv/k; test $(wc -l <runs) != 3 || { touch waiting; exec sleep 1000; }")
+      "echo >>runs; curl -s $KVSERVER_URL/kv/k; test $(wc -l <runs) != 4 || { touch waiting; exec sleep 1000; }")
     wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
     uv.kill(program.descendants(run.pid)[1], "sigkill")
     local done <const> = run:wait()

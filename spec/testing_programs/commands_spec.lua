@@ -139,11 +139,11 @@ describe("a run of kvserver --test", function()
 
     it("keeps a deduplication marker for the retry", function()
       run(0, "kill_program:1", { "--retry", "--check", CHECK }, ONCE)
-      run(0, "lose_response:1", { "--kill", "--same-data" }, ONCE)
+      run(0, "lose_response:1", { "--kill" }, ONCE)
     end)
 
     it("finds a marker that is set before the work", function()
-      local output <const> = run(1, "kill_program:1", { "--kill", "--same-data" }, TAKE .. " || exit 0; " .. PUT)
+      local output <const> = run(1, "kill_program:1", { "--kill" }, TAKE .. " || exit 0; " .. PUT)
       has(output, "a lease of over 5 minutes had not expired; then the retry succeeded, but left other data")
     end)
 

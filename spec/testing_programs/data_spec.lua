@@ -83,24 +83,39 @@ describe("kvserver --test", function()
     return done.stdout
   end
 
-  it("fails with --same-data if a retry has counted twice", function()
-    assert.matches("left other data:\n  visits is 2; without faults 1\n",
-      test(1, { "--same-data", "--fault", "lose_response:1" }, VISIT))
+  it("fails if a retry has counted twice, and names both ways to accept this", function()
+    assert.matches("left other data:\n  visits is 2; without faults 1\n.* %-%-check .* %-%-no%-same%-data\n",
+      test(1, { "--fault", "lose_response:1" }, VISIT))
   end)
 
-  it("shows other data and names --same-data, but passes #long", function()
+  it("leaves the verdict to a check, unless --same-data is given, too #long", function()
+    test(0, { "--fault", "lose_response:1", "--check", "true" }, VISIT)
+    assert.matches("run again: [^\n]* %-%-same%-data ",
+      test(1, { "--fault", "lose_response:1", "--check", "true", "--same-data" }, VISIT))
+    test(2, { "--same-data", "--no-same-data" }, VISIT)
+  end)
+
+  it("judges a single fault only by the exit code if it is no success #long", function()
+    test(1, { "--fault", "503:1" }, VISIT .. "; exit 1")
+    local needs_fault <const> = [[! curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]
+    assert.matches("UNDECIDED: no run without faults .* %-%-no%-same%-data",
+      test(3, { "--fault", "503:1" }, needs_fault))
+    test(0, { "--fault", "503:1", "--no-same-data" }, needs_fault)
+  end)
+
+  it("shows other data with --no-same-data, but passes #long", function()
     assert.matches("PASS: .*with %-%-same%-data, such a run fails\n    visits is 2; without faults 1 %(lose_response:1",
-      test(0, { "--for", "10m" }, VISIT))
+      test(0, { "--no-same-data", "--for", "10m" }, VISIT))
   end)
 
-  it("fails for other data with --same-data, and leaves out what differs without faults #long", function()
-    local output <const> = test(1, { "--same-data", "--for", "10m" }, VISIT .. "; " .. RANDOM)
-    assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: [^\n]* %-%-same%-data ", output)
+  it("fails for other data, and leaves out what differs without faults #long", function()
+    local output <const> = test(1, { "--for", "10m" }, VISIT .. "; " .. RANDOM)
+    assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: ", output)
     assert.matches("differ even without faults: time, job/*", output, 1, true)
   end)
 
   it("compares the data of a single fault, also after a retry, and across pages #long", function()
-    local options <const> = { "--same-data", "--fault", "lose_response:1:POST:/kv/add" }
+    local options <const> = { "--fault", "lose_response:1:POST:/kv/add" }
     test(0, options, RANDOM .. VISIT .. " -H 'Idempotency-Key: once'")
     local many <const> = [[for i in 1 2 3; do
       send mput -d "{\"entries\":[$(seq -s, -f "{\"key\":\"a $i+%g\",\"value\":\"\"}" 500)]}"; done; ]]
@@ -111,7 +126,7 @@ describe("kvserver --test", function()
   end)
 
   it("does not compare the data that an honest error leaves #long", function()
-    test(0, { "--same-data", "--fault", "503:1", "--allow-exit", "22" },
+    test(0, { "--fault", "503:1", "--allow-exit", "22" },
       [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
   end)
 

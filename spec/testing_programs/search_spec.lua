@@ -115,7 +115,7 @@ describe("the search with --kill", function()
     end
     assert.matches("only exit codes decided", text_of())
     assert.not_matches("decided", text_of "true")
-    assert.matches("if this difference is harmless", text_of(nil, { kind = "data", code = 0, output = "" }))
+    assert.matches("if the data may differ", text_of(nil, { kind = "data", code = 0, output = "" }))
   end)
 
   it("says if kills are left, or if there was no write for them", function()

@@ -200,7 +200,7 @@ describe("the report of a program", function()
   end)
 
   it("shows the differences of --same-data as text, and does not recommend --until for --test", function()
-    open_run("--test", "--same-data", "--fault", "lose_response:1", "--", "sh", "-c",
+    open_run("--test", "--fault", "lose_response:1", "--", "sh", "-c",
       [[until curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"<i>n</i>"}'; do :; done]])
     assert.same({ "<i>n</i> is 2; without faults 1" }, texts "#why")
     assert_texts("#findings", { "^your program added to <i>n</i> twice" })

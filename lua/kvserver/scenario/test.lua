@@ -62,12 +62,15 @@ M.options = {
   { flag = "--restart-after", argument = "DURATION", parse = restart_time,
     help = "After a kill or an error, run COMMAND again after this simulated time, from 0s to 3h; implies --retry "
       .. "(default: once the leases that look like locks have expired)" },
-  { flag = "--same-data", help = "Fail a run in which COMMAND succeeds, but leaves other data than without faults" },
+  { flag = "--same-data",
+    help = "Fail a run in which COMMAND succeeds, but leaves other data than without faults (default, unless there is "
+      .. "a --check)" },
+  { flag = "--no-same-data", help = "Do not fail a run because of the data that it leaves" },
   { flag = "--keep-going", help = "Try all faults, and group the failures by how the program ended" },
   { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
     help = "Start no further run after this time, even if faults are left" },
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
-    help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none. PATH can be key=KEY" },
+    help = "Try only this fault: KIND:COUNT[:METHOD[:PATH]], or none. PATH can be key=KEY" },
   { flag = "--fast-failover",
     help = "A leader fails by the end of its process, and is replaced at once (default: it loses power)" },
   { flag = "--timeout", argument = "DURATION", parse = values.duration,
@@ -107,6 +110,10 @@ local function read(list)
     local ok, problem = files.make_directory(options.report)
     if not ok then arguments.fail("--report: " .. problem, help()) end
   end
+  if options.same_data and options.no_same_data then
+    arguments.fail("--same-data and --no-same-data: expected only one of them", help())
+  end
+  options.same_data = options.same_data or not (options.no_same_data or options.check)
   options.retry = options.retry or options.kill or options.restart_after ~= nil
   options["for"], options.limit = options["for"] or FOR, options.timeout or LIMIT
   options.extra_jobs = options.jobs and 0 or EXTRA_JOBS
@@ -201,7 +208,7 @@ local function run_aloud(options, signal)
   return run_aloud(options, signal)
 end
 
--- Does the run for --fault with --same-data. The runs without faults take place in a worker, and print nothing.
+-- Does the run for --fault, and compares its data. The runs without faults take place in a worker, and print nothing.
 local function run_compared(options, signal)
   local pool <close> = workers.new(options)
   local baseline, why
@@ -211,18 +218,20 @@ local function run_compared(options, signal)
     why = result and result.why
   end, BASELINE_MS)
   for _ = 1, 2 do baseline.run() end
-  local result <const> = baseline.expected and baseline:judge(function(expected)
+  local result <const> = baseline:judge(function(expected)
     options.expected = expected
-    return run_aloud(options)
+    return run_aloud(options, signal)
   end, function(result)
     if not options.report then files.remove_tree(result.kept) end
     print "a part of the data differs even without faults; the run is repeated"
   end)
   pool:close()
-  return result or {
-    name = run.name(options.fault), world = "sim", verdict = "undecided",
-    why = "no run without faults has left data to compare" .. (why and ": " .. why or ""),
-  }
+  if result.verdict == "pass" and not baseline.expected then
+    result.verdict = "undecided"
+    result.why = ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
+      summary.WITHOUT_DATA)
+  end
+  return result
 end
 
 local function run_with_fault(options)

@@ -29,6 +29,7 @@ local NAMES_NO_PROGRAM <const> = { done = true, esac = true, exit = true, fi = t
 local OUTPUT_BYTES <const> = 16 << 10
 local DAEMON_STOP_MS <const> = 3000
 local LATE_WRITES_MS <const> = 10000
+local UNREADABLE <const> = "the data cannot be read for --same-data: %s; --no-same-data leaves out the comparison"
 local AFTER_KILL_MS <const> = 200 -- the last requests of a killed program can still take or renew a lease
 local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease or a restart is skipped
 local DAEMON_WAIT_MS <const> = 310000 -- the same before a restart, if skipping would let a daemon's lease expire
@@ -362,7 +363,7 @@ local function look_at_data(self, code)
     return true
   end, LATE_WRITES_MS)
   local found <const>, why <const> = data.read(self.cluster)
-  if not found then return options.same_data and execution.undecided("the data cannot be read: " .. why) end
+  if not found then return options.same_data and execution.undecided(UNREADABLE:format(why)) end
   self.data, self.differences = is_usual and found or nil, not is_usual and data.compare(expected, found) or nil
   if not (self.differences and options.same_data) then return end
   local lines <const>, story <const> = data.lines(self.differences), story_of(self)

@@ -57,7 +57,8 @@ function M.arguments(options, list, timeout)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
   if options.retry then arguments[#arguments + 1] = options.kill and "--kill" or "--retry" end
   add("--restart-after", options.restart_after)
-  if options.same_data then arguments[#arguments + 1] = "--same-data" end
+  if options.same_data and options.check then arguments[#arguments + 1] = "--same-data" end
+  if not (options.same_data or options.check) then arguments[#arguments + 1] = "--no-same-data" end
   if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
 end

@@ -21,6 +21,10 @@ M.UNNOTICED_LOSS = "  a write without fencing overwrote the update of the lock's
 --- What is said about a run that has ended with the kill of its program.
 M.UNCHECKED_KILL = "  your program was killed, and nothing checked the result; add --retry or --check"
 
+--- What is said if the comparison of the data fails, or is impossible.
+M.WITHOUT_DATA = "  if the data may differ, replace the default --same-data with a --check of what must hold, or pass "
+  .. "--no-same-data"
+
 --- Returns a number with its noun, such as "2 faults".
 -- @tparam integer count
 -- @tparam string noun in the singular
@@ -48,7 +52,8 @@ function M.failure(result, remarks)
   if result.guess then lines[#lines + 1] = M.guess(result.guess) end
   lines[#lines + 1] = "run again: " .. result.replay
   lines[#lines + 1] = "report: " .. result.kept .. "/report.html"
-  return table.concat(lines, "\n  ")
+  local text <const> = table.concat(lines, "\n  ")
+  return (result.ending or {}).kind == "data" and text .. "\n" .. M.WITHOUT_DATA or text
 end
 
 local function covered_requests(search)
@@ -92,9 +97,6 @@ end
 -- Returns which options get past a failure that can be an honest error; nil for any other failure.
 local function hint_of(options, result)
   local ending <const> = result.ending or {}
-  if ending.kind == "data" and options.kill then
-    return "if this difference is harmless, replace --same-data with a --check of what must hold"
-  end
   if ending.kind ~= "exit" or not result.has_fault or groups.is_crash(result) or ending.tests then return nil end
   return ("if exit code %d is an honest error, go on with --allow-exit %d, --retry or --check CMD%s"):format(
     ending.code, ending.code, options.keep_going and "" or "; --keep-going tries all faults")
