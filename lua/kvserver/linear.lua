@@ -80,8 +80,8 @@ end
 
 --- Searches for an order of the operations that explains the result of each operation.
 -- @tparam table history the operations, in any order
--- @tparam[opt] integer steps the maximum number of search steps. If the search needs more steps, the verdict is
--- "undecided"
+-- @tparam[opt] integer steps the maximum number of search steps for all keys together (default: 4,000,000, which
+-- take a few seconds). If the search needs more steps, the verdict is "undecided"
 -- @treturn string "pass", "fail" or "undecided"
 -- @treturn ?string after "fail": the description of an operation that no order explains
 -- @treturn ?table after "fail": the arguments for M.explain, in the fields `op`, `states` and `count`

@@ -132,76 +132,197 @@ describe("the check for linearizability", function()
   end)
 end)
 
--- ---- comparison with a search of all orders ----
+-- ---- random histories ----
 
--- Checks a history by brute force. Tries every order that respects real time: if one operation ended before another
--- was invoked, it must come first.
-local function by_definition(history)
-  local taken = {}
-  local function before(a, b)
-    return a.outcome == "ok" and a.returned < b.called
+-- Returns the result of an operation on a key that has a value and a lease, and the value and lease after it.
+local function execute(operation, value, lease)
+  local kind = operation.kind
+  if kind == "get" then return value, value, lease end
+  if kind == "put" then return nil, operation.value, operation.lease end
+  if kind == "delete" then return value ~= nil, nil, nil end
+  if kind == "expire" then
+    if lease == operation.lease then return nil, nil, nil end
+    return nil, value, lease
   end
-  local function may_come(candidate)
-    for i, other in ipairs(history) do
-      if not taken[i] and before(other, candidate) then return false end
-    end
-    return true
-  end
-  local function after(operation, value)
-    local known = operation.outcome == "ok"
-    if operation.kind == "get" then return not known or operation.saw == value, value end
-    if operation.kind == "put" then return true, operation.value end
-    if operation.kind == "delete" then return not known or operation.saw == (value ~= nil), nil end
-    local hit = value == operation.expected
-    if hit then return not known or operation.saw, operation.value end
-    return not known or not operation.saw, value
-  end
-  local function search(value)
-    local complete = true
-    for i, operation in ipairs(history) do
-      if not taken[i] then
-        if operation.outcome == "ok" then complete = false end
-        local ok, new = after(operation, value)
-        if ok and may_come(operation) then
-          taken[i] = true
-          if search(new) then return true end
-          taken[i] = nil
-        end
-      end
-    end
-    return complete
-  end
-  return search(nil) and "pass" or "fail"
+  if value == operation.expected then return true, operation.value, operation.lease end
+  return false, value, lease
 end
 
-local function random_history(random)
-  local history = {}
-  local function value()
-    local number = random(0, 3)
-    return number > 0 and number or nil
-  end
-  for i = 1, random(2, 6) do
-    local called = random(0, 12)
-    local operation = op("c" .. i, ({ "put", "get", "cas", "delete" })[random(4)], called, called + random(0, 8))
-    if operation.kind == "get" then operation.saw = value() else operation.saw = random(2) == 1 end
-    if operation.kind == "put" or operation.kind == "cas" then operation.value = random(3) end
-    if operation.kind == "cas" then operation.expected = value() end
-    if random(5) == 1 then operation.outcome = "unknown" end
+-- Returns a linearizable history, in the order in which its operations take effect. Fields of `shape`:
+--   count, unknown  the number of operations, and of unknown writes
+--   within          the unknown writes are among this many first operations (default: all)
+--   kinds           the kinds of writes
+--   values          the number of different values (default: each write has its own)
+--   overlap         about this many operations overlap
+--   delay           an unknown write is called up to this many operations before it takes effect, if it ever does
+--   leases          the number of different leases (default: none)
+local function correct_history(random, shape)
+  local history, value, lease = {}, nil, nil
+  local unknown_left, within = shape.unknown, shape.within or shape.count
+  for i = 1, shape.count do
+    local is_unknown = unknown_left > 0 and random(within - i + 1) <= unknown_left
+    local kind = (is_unknown or random(2) == 1) and shape.kinds[random(#shape.kinds)] or "get"
+    local operation = op("c" .. i, kind, 10 * (i + shape.delay + shape.overlap) - random(0, 5 * shape.overlap))
+    operation.returned = 10 * (i + shape.delay + shape.overlap) + random(0, 5 * shape.overlap)
+    if kind == "put" or kind == "cas" then operation.value = shape.values and random(shape.values) or i end
+    if kind == "cas" then operation.expected = value end
+    if kind == "cas" and random(3) == 1 then operation.expected = random(shape.values or i) end
+    if shape.leases and (kind == "expire" or random(2) == 1) then operation.lease = random(shape.leases) end
+    if is_unknown then
+      unknown_left = unknown_left - 1
+      operation.outcome, operation.called = "unknown", operation.called - 10 * random(0, shape.delay)
+    end
+    if not is_unknown or random(3) > 1 then operation.saw, value, lease = execute(operation, value, lease) end
     history[i] = operation
   end
   return history
 end
 
+-- Appends operations that run one after the other, after all operations of the history. Returns the last one.
+local function append(history, ...)
+  local now = 0
+  for _, operation in ipairs(history) do now = math.max(now, operation.returned) end
+  for i, operation in ipairs { ... } do
+    operation.called, operation.returned = now + 2 * i - 1, now + 2 * i
+    history[#history + 1] = operation
+  end
+  return history[#history]
+end
+
+local function unknown_put(value)
+  return op("u", "put", 0, 0, { value = value, outcome = "unknown" })
+end
+
+describe("the check for linearizability with many unknown writes", function()
+  local STEPS <const> = 1000000 -- a quarter of the default
+  local MIXED <const> = { "put", "cas", "delete" }
+  for name, shape in pairs {
+    ["100 puts"] = { unknown = 100, kinds = { "put" } },
+    ["100 early puts #long"] = { unknown = 100, within = 120, kinds = { "put" } },
+    ["100 puts of 5 values #long"] = { unknown = 100, values = 5, kinds = { "put" } },
+    ["400 puts #long"] = { unknown = 400, kinds = { "put" } },
+    ["40 puts, cas and deletes"] = { unknown = 40, kinds = MIXED },
+    ["40 early puts, cas and deletes #long"] = { unknown = 40, within = 50, kinds = MIXED },
+    ["40 puts, cas and deletes of 5 values #long"] = { unknown = 40, values = 5, kinds = MIXED },
+    ["40 writes with leases #long"] = { unknown = 40, leases = 5, kinds = { "put", "cas", "delete", "expire" } },
+  } do
+    it("passes a correct history, and finds a stale read, beside " .. name, function()
+      shape.count, shape.overlap, shape.delay = 1000, 3, 20
+      local history = correct_history(sim.prng(1), shape)
+      append(history, put("a", 0, 0, "old"), put("a", 0, 0, "new"))
+      assert.equal("pass", (linear.check(history, STEPS)))
+      local stale = append(history, get("b", 0, 0, "old"))
+      local verdict, _, report = linear.check(history, STEPS)
+      assert.same({ "fail", stale, "new" }, { verdict, report.op, report.states[1] })
+    end)
+  end
+
+  it("finds an unknown write that takes effect twice", function()
+    local history = correct_history(sim.prng(1), { count = 300, unknown = 40, kinds = MIXED, overlap = 3, delay = 20 })
+    local again = append(history, unknown_put("x"), get("b", 0, 0, "x"), put("a", 0, 0, "y"), get("b", 0, 0, "x"))
+    local verdict, _, report = linear.check(history, STEPS)
+    assert.same({ "fail", again }, { verdict, report.op })
+  end)
+
+  it("finds an unknown write that takes effect twice, beside many ways to use the others #long", function()
+    local shape = { count = 1000, unknown = 100, values = 8, kinds = MIXED, overlap = 5, delay = 300 }
+    local history = correct_history(sim.prng(1), shape)
+    local again = append(history, unknown_put("x"), get("b", 0, 0, "x"), put("a", 0, 0, "y"), get("b", 0, 0, "x"))
+    local verdict, _, report = linear.check(history)
+    assert.same({ "fail", again }, { verdict, report.op })
+  end)
+
+  it("reports the first impossible result, and the values of the unknown writes that can still take effect", function()
+    local history = {}
+    append(history, unknown_put("spent"), unknown_put("open"), get("b", 0, 0, "spent"), put("a", 0, 0, "new"),
+      get("b", 0, 0, "spent"), get("b", 0, 0, "never written"))
+    assert.same({ "fail", "get of k by b, called at 9, returned at 10, saw spent; it could have seen new or open" },
+      { table.unpack({ linear.check(history) }, 1, 2) })
+  end)
+
+  it("shares its steps among the keys, so that hard keys do not hide a violation", function()
+    local history = {}
+    for key = 1, 10 do
+      for i = 1, 30 do history[#history + 1] = op(1, "put", 0, 100, { key = key, value = i }) end
+      history[#history + 1] = op(2, "get", 101, 102, { key = key, saw = 99 })
+    end
+    local verdict, report = sim.linear(history, 5000)
+    assert.equal("undecided", verdict)
+    assert.near(5000, report.steps, 50)
+    append(history, put("a", 0, 0, "old"), put("a", 0, 0, "new"), get("b", 0, 0, "old"))
+    assert.equal("fail", (linear.check(history, 5000)))
+  end)
+end)
+
+-- ---- comparison with a search of all orders ----
+
+-- Checks a history by brute force. Tries every order that respects real time: if one operation ended before another
+-- was invoked, it must come first.
+local function by_definition(history)
+  local earlier, required, tried = {}, 0, {} -- sets of operations are bit masks
+  for i, operation in ipairs(history) do
+    if operation.outcome == "ok" then required = required | 1 << i end
+    earlier[i] = 0
+    for j, other in ipairs(history) do
+      if other.outcome == "ok" and other.returned < operation.called then earlier[i] = earlier[i] | 1 << j end
+    end
+  end
+  local function search(taken, value, lease)
+    if taken & required == required then return true end
+    local state = taken << 16 | (value or 0) << 8 | (lease or 0)
+    if tried[state] then return false end
+    tried[state] = true
+    for i, operation in ipairs(history) do
+      if taken & 1 << i == 0 and taken & earlier[i] == earlier[i] then
+        local saw, new_value, new_lease = execute(operation, value, lease)
+        local fits = operation.outcome == "unknown" or saw == operation.saw
+        if fits and search(taken | 1 << i, new_value, new_lease) then return true end
+      end
+    end
+    return false
+  end
+  return search(0, nil, nil) and "pass" or "fail"
+end
+
+-- Returns a small history that is correct, or close to a correct one: wrong verdicts are most likely there.
+local function random_history(random)
+  local kinds = ({
+    { "put", "cas", "delete" }, { "put", "cas", "cas", "cas" }, { "put", "put", "cas", "delete", "expire" },
+  })[random(3)]
+  local count, values = random(3, 16), random(2, 6)
+  local history = correct_history(random, {
+    count = count, unknown = random(0, math.min(count // 2 + 1, 7)), kinds = kinds, overlap = random(0, 5),
+    values = values < 6 and values or nil, delay = random(0, 12), leases = #kinds == 5 and 2 or nil,
+  })
+  for _ = 1, random(0, 6) do
+    local operation = history[random(count)]
+    if operation.kind == "get" then
+      operation.saw = history[random(count)].value
+    elseif operation.kind == "cas" or operation.kind == "delete" then
+      operation.saw = not operation.saw
+    end
+  end
+  return history
+end
+
+local function compare_with_definition(seed, rounds)
+  local random = sim.prng(seed)
+  local counts = { pass = 0, fail = 0 }
+  for round = 1, rounds do
+    local history = random_history(random)
+    local expected = by_definition(history)
+    counts[expected] = counts[expected] + 1
+    assert.equal(expected, (linear.check(history)), "history " .. round)
+  end
+  assert.is_true(counts.pass > rounds / 5 and counts.fail > rounds / 5, "both verdicts must occur")
+end
+
 describe("the check for linearizability of random histories", function()
   it("has the same verdict as a search of all orders of the operations", function()
-    local random = sim.prng(1)
-    local counts = { pass = 0, fail = 0 }
-    for round = 1, 3000 do
-      local history = random_history(random)
-      local expected = by_definition(history)
-      counts[expected] = counts[expected] + 1
-      assert.equal(expected, (linear.check(history)), "history " .. round)
-    end
-    assert.is_true(counts.pass > 300 and counts.fail > 300, "both verdicts must occur")
+    compare_with_definition(1, 300)
+  end)
+
+  it("has the same verdict as a search of all orders in many more histories #long", function()
+    compare_with_definition(2, 30000)
   end)
 end)

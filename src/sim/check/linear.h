@@ -51,8 +51,9 @@ struct linear_report {
   uint64_t steps;
 };
 
-/* Checks a history. Returns LINEAR_UNDECIDED if the search needs more than `steps_max` steps, or if more than
- * LINEAR_PENDING_MAX operations on one key overlap. `report` is complete only if the result is LINEAR_VIOLATED. */
+/* Checks a history. Returns LINEAR_UNDECIDED if the search needs more than `steps_max` steps for all keys together, or
+ * if more than LINEAR_PENDING_MAX operations with a result overlap on one key. A step is a fixed amount of work; the
+ * default takes a few seconds. `report` is complete only if the result is LINEAR_VIOLATED. */
 enum linear_verdict linear_check(const struct linear_op *ops, size_t ops_count, uint64_t steps_max,
                                  struct linear_report *report);
 
