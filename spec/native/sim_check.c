@@ -616,6 +616,31 @@ static void counts_lost_disk_later(struct fixture *fixture) {
   counts_lost_disk(fixture, 4);
 }
 
+/* Node 3 gets an older copy of its disk. Nodes 1 and 2 commit a configuration with `roles`, and then one with all three
+ * voters. Only node 1 and the copy have the next entry, which node 1 commits. */
+static void counts_copy(struct fixture *fixture, const char *roles) {
+  found(fixture);
+  give_disk(fixture, 2, DISK(2), true);
+  append_members(fixture, 2, 1, "vvv");
+  append(fixture, 2, 1, "");
+  for (uint8_t node = 0; node < 3; node++) {
+    append_members(fixture, node, 1, roles);
+    append_members(fixture, node, 1, "vvv");
+    if (node != 1) append(fixture, node, 1, "");
+    sync(fixture, node);
+  }
+  commit(fixture, 0, 4);
+  commit(fixture, 0, 5);
+}
+
+static void counts_copy_that_stayed(struct fixture *fixture) {
+  counts_copy(fixture, "vvl");
+}
+
+static void counts_copy_that_joined_again(struct fixture *fixture) {
+  counts_copy(fixture, "vv-");
+}
+
 static void next_disk_votes(struct fixture *fixture) {
   save(fixture, 2, 4, DISK(0));
   sync(fixture, 2);
@@ -686,6 +711,8 @@ static const struct {
     {"an entry is committed with the help of a learner", counts_a_learner},
     {"no violation when a disk is lost after it has acknowledged an entry", counts_what_was_acknowledged},
     {"an entry is committed with the help of a disk that was lost before it got the entry", counts_lost_disk_later},
+    {"an entry is committed with the help of an older copy of a disk", counts_copy_that_stayed},
+    {"no violation when an older copy counts after its member was removed and added", counts_copy_that_joined_again},
     {"no violation when the new disk of a node votes in the same term", next_disk_votes},
 };
 

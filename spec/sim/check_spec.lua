@@ -67,6 +67,8 @@ local planted <const> = {
     "the node commits index 3 in term 1, but only 1 of 2 voters have the entry on disk",
   ["an entry is committed with the help of a disk that was lost before it got the entry"] =
     "the node commits index 4 in term 1, but only 1 of 3 voters have the entry on disk",
+  ["an entry is committed with the help of an older copy of a disk"] =
+    "the node commits index 5 in term 1, but only 1 of 3 voters have the entry on disk",
 }
 
 describe("the simulator's checks", function()

@@ -190,6 +190,23 @@ describe("a simulated world", function()
     assert.is_true(recognized >= 5)
   end)
 
+  it("treats an older copy as an ordinary disk after its member was removed and added again", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    local victim <const> = other_than(world, await_start(world))
+    for _ = 1, 30 do -- at some of these starts, the simulator saves a copy of the disk
+      world:crash(victim)
+      local is_on_copy <const> = world:use_copy(victim)
+      if is_on_copy then assert.is_true(result(world, world:leader(), { op = "remove", node = "n" .. victim }).ok) end
+      world:restart(victim)
+      if is_on_copy then break end
+      world:run(1500)
+    end
+    assert.is_true(world:status(victim).on_copy)
+    assert.is_true(result(world, world:leader(), { op = "add", node = "n" .. victim }).ok)
+    assert(world:run(5000, function() return world:membership(victim) == "voter" end), world:violation())
+    assert.is_false(world:status(victim).on_copy)
+  end)
+
   it("adds, changes and removes members", function()
     local world <close> = sim.world { nodes = 5, founders = 2, seed = 2 }
     assert(world:run(5000, function() return world:leader() ~= nil end))

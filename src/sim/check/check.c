@@ -195,12 +195,17 @@ static uint32_t voters_missing(const struct raft_members *from, const struct raf
 }
 
 /* Checks the configuration in the newest committed entry. It must belong to the same cluster as the previous
- * configuration, and the two may differ in at most one voter. */
+ * configuration, and the two may differ in at most one voter. Notes the disk of a member that it removes. */
 static void check_change(struct sim_check *check, uint8_t node) {
   uint64_t index = check->committed_last, before = check->committed[index - 1].link.members;
   const struct sim_configuration *new = configuration_at(check, check->committed[index].link.chain);
   const struct sim_configuration *old = configuration_at(check, check->committed[before].link.chain);
   if (new == NULL || old == NULL) return;
+  for (uint8_t i = 0; i < check->nodes_count; i++) {
+    struct sim_checked_disk *disk = &check->disks[check->nodes[i].disk];
+    if (raft_position_of(&old->members, disk->number) >= 0 && raft_position_of(&new->members, disk->number) < 0)
+      disk->removed_at = index;
+  }
   uint32_t changes = voters_missing(&old->members, &new->members) + voters_missing(&new->members, &old->members);
   if (changes > 1)
     sim_check_fail(check, SIM_RULE_MEMBERS, node,
@@ -372,12 +377,14 @@ void sim_check_sent(struct sim_check *check, uint8_t node, const struct raft_mes
 
 /* ---- commitment ---- */
 
+/* Returns whether a member has the entry on disk. An older copy does not count, because the other members must refuse
+ * it. After its member was removed, they have forgotten the original, and the copy can join like any other disk. */
 static bool disk_holds(const struct sim_check *check, uint64_t number, uint64_t index, uint64_t chain) {
   for (size_t i = 0; i < check->disks_count; i++) {
     const struct sim_checked_disk *disk = &check->disks[i];
-    if (disk->number != number || disk->is_copy) continue;
+    if (disk->number != number || (disk->is_copy && disk->removed_at == 0)) continue;
     const struct sim_chain *durable = disk->is_gone ? &disk->durable : &check->nodes[disk->node].ledger->durable;
-    return sim_chain_holds(durable, index, chain);
+    if (sim_chain_holds(durable, index, chain)) return true;
   }
   return false;
 }

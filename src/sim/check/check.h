@@ -30,6 +30,7 @@ struct sim_checked_disk {
   uint8_t node;
   bool is_copy;             /* the disk is an older copy of the node's previous disk, with the same number */
   bool is_gone;             /* the node has another disk now */
+  uint64_t removed_at;      /* the index that removed its member while the node had this disk, or 0 */
   struct sim_chain durable; /* the durable log of the disk, set only if is_gone is true; owned */
 };
 
