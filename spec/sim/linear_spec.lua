@@ -325,4 +325,16 @@ describe("the check for linearizability of random histories", function()
   it("has the same verdict as a search of all orders in many more histories #long", function()
     compare_with_definition(2, 30000)
   end)
+
+  -- These histories are too long for a search of all orders. The check often spends an unknown write too early in them.
+  it("passes correct histories that need most of their unknown writes #long", function()
+    local random = sim.prng(3)
+    for round = 1, 20000 do
+      local history = correct_history(random, {
+        count = 40, unknown = random(8, 20), kinds = { "put", "cas", "cas", "delete" }, values = random(2, 4),
+        overlap = random(0, 6), delay = random(0, 40),
+      })
+      assert.equal("pass", (linear.check(history)), "history " .. round)
+    end
+  end)
 end)
