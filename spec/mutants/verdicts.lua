@@ -148,10 +148,9 @@ add("inner-cluster-not-closed", "a scenario misses the failure of a cluster that
   "scenario/execution", "fails if a task of its second cluster fails",
   RUN .. "execution.lua", "  M.close_rest()\n  if not self.by_hand", "  if not self.by_hand")
 
-add("strict-hides-failure", "with --strict, an undecided scenario hides the exit code of a failed one",
+add("strict-hides-failure", "an undecided scenario hides the exit code of a failed one",
   "scenario/seed", "makes the exit code 3 if something is undecided and nothing has failed",
-  RUN .. "runner.lua", "counts.fail > 0 and 1 or options.strict and counts.undecided > 0 and EXIT.UNDECIDED or 0",
-  "options.strict and counts.undecided > 0 and EXIT.UNDECIDED or counts.fail > 0 and 1 or 0")
+  RUN .. "runner.lua", "if counts.fail > 0 then return", "if counts.fail > 0 and counts.undecided == 0 then return")
 
 add("crash-after-pass", "a seed passes although its process fails afterwards",
   "scenario/campaign", "fails if the process of a seed fails after its scenario has passed",

@@ -1,4 +1,4 @@
--- A seed decides the whole run, and --strict refuses an undecided one.
+-- A seed decides the whole run, and an undecided one is an error.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 
@@ -99,21 +99,26 @@ describe("the command after `run again`", function()
   end)
 end)
 
-describe("--strict", function()
+describe("a strict run, which is the default,", function()
   it("makes the exit code 3 if something is undecided and nothing has failed", function()
     local dir <close> = directory.new()
     local undecided <const> = HEAD .. 'kv.scenario("s", { nodes = 1 }, function(c) c:load() end)\n'
     dir:write("s.lua", undecided)
     local function code(path, ...) return child.run({ "--script", path, ... }, nil, { TMPDIR = dir.path }).code end
-    assert.equal(0, code(dir.path .. "/s.lua"))
-    assert.equal(3, code(dir.path .. "/s.lua", "--strict"))
-    assert.equal(3, code(dir.path .. "/s.lua", "--strict", "--seeds", "1..2"))
-    assert.equal(3, code(dir.path, "--strict"))
+    local function lenient_code(...)
+      local env <const> = { TMPDIR = dir.path, KVSERVER_STRICT = "0" }
+      return child.run({ "--script", dir.path .. "/s.lua", ... }, nil, env).code
+    end
+    assert.same({ 3, 0 }, { code(dir.path .. "/s.lua"), code(dir.path .. "/s.lua", "--no-strict") })
+    assert.same({ 0, 3 }, { lenient_code(), lenient_code "--strict" })
+    assert.equal(2, code(dir.path .. "/s.lua", "--strict", "--no-strict"))
+    assert.equal(3, code(dir.path .. "/s.lua", "--seeds", "1..2"))
+    assert.same({ 3, 0 }, { code(dir.path), code(dir.path, "--no-strict") })
     dir:write("s.lua", undecided .. 'kv.scenario("t", { nodes = 1 }, function() error "no" end)')
-    local failed <const> = child.run({ "--script", dir.path .. "/s.lua", "--strict" }, nil, { TMPDIR = dir.path })
+    local failed <const> = child.run({ "--script", dir.path .. "/s.lua" }, nil, { TMPDIR = dir.path })
     assert.matches("\n0 passed, 1 failed, 1 undecided", failed.stdout) -- a crash would have the same exit code
     assert.equal(1, failed.code)
     dir:write("s.lua", HEAD .. "kv.cluster { nodes = 1 }:load()")
-    assert.same({ 0, 3 }, { code(dir.path .. "/s.lua"), code(dir.path .. "/s.lua", "--strict") })
+    assert.same({ 3, 0, 0 }, { code(dir.path .. "/s.lua"), code(dir.path .. "/s.lua", "--no-strict"), lenient_code() })
   end)
 end)

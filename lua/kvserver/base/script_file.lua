@@ -4,6 +4,7 @@
 --
 --     local chunk <const>, why, is_own = script_file.load("rolling_restart.lua")
 local diagnostics = require "kvserver.base.diagnostics"
+local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local mistake = require "kvserver.base.mistake"
 local texts = require "kvserver.base.texts"
@@ -78,12 +79,16 @@ function M.input_lines(next_line)
   end
 end
 
--- Has the arguments and results of `loadfile`.
-local function load_file(path, mode, ...)
-  local text <const>, why, step = M.read(path)
+-- Takes the results of M.read, followed by the arguments of `loadfile`, and returns the results of `loadfile`.
+local function load_text(text, why, step, path, mode, ...)
   if step == "kind" then return nil, why end
   if not text then return nil, ("cannot %s %s"):format(step, why) end
   return load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
+end
+
+local function load_file(path, mode, ...)
+  local text <const>, why, step = M.read(path)
+  return load_text(text, why, step, path, mode, ...)
 end
 
 local function do_file(path)
@@ -168,22 +173,35 @@ function M.forget_modules()
   found_beside = {}
 end
 
+--- The text of the script if it has come from a pipe. A child process cannot read this again, so it reads a copy from
+-- the file that the variable COPY_VARIABLE names.
+M.piped_text, M.COPY_VARIABLE = nil, "KVSERVER_SCRIPT_COPY"
+
+local function load_script(path, globals)
+  local copy <const> = environment.get(M.COPY_VARIABLE)
+  uv.os_unsetenv(M.COPY_VARIABLE) -- the script can start another one
+  local text <const>, why, step = M.read(copy or path)
+  local is_file <const> = path and not path:find "^/dev/" and (uv.fs_stat(path) or {}).type == "file"
+  M.piped_text = not is_file and text or nil
+  return load_text(text, why, step, path, "bt", globals)
+end
+
 --- Loads a script without running it, and calls `search_beside` for it.
 -- @tparam string name the path of a file, or "-" for standard input. If the file does not exist, the admin script with
 -- this name is loaded
--- @tparam[opt] table environment the global variables of the script
+-- @tparam[opt] table globals the global variables of the script
 -- @treturn ?function the script; nil after an error
 -- @treturn ?string the error message
 -- @treturn ?boolean true if the script is part of the program
-function M.load(name, environment)
-  environment = environment or _G
-  if name == "-" then return load_file(nil, "bt", environment) end
+function M.load(name, globals)
+  globals = globals or _G
+  if name == "-" then return load_script(nil, globals) end
   local own <const> = not uv.fs_stat(name) and package.searchers[EMBEDDED_SEARCHER]("admin." .. name:gsub("%.lua$", ""))
   if type(own) ~= "function" then
     M.search_beside(name)
-    return load_file(name, "bt", environment)
+    return load_script(name, globals)
   end
-  debug.setupvalue(own, 1, environment)
+  debug.setupvalue(own, 1, globals)
   return own, nil, true
 end
 

@@ -7,6 +7,7 @@
 --
 -- The command line loads this module when a script requires busted's loader, which is before any spec runs.
 local busted_tasks = require "kvserver.scenario.run.busted_tasks"
+local environment = require "kvserver.environment"
 local mistake = require "kvserver.base.mistake"
 local scenario_files = require "kvserver.scenario.run.scenario_files"
 local script_file = require "kvserver.base.script_file"
@@ -19,6 +20,9 @@ M.has_seed = false
 
 --- The path of the Lua script that has started busted.
 M.script = nil
+
+--- The variable of the environment that makes this process a child of a search (kvserver.scenario.run.busted_search).
+M.JOB_VARIABLE = "KVSERVER_SEARCHED_TEST"
 
 local function is_excluded(path, patterns)
   for _, pattern in ipairs(patterns) do
@@ -65,7 +69,9 @@ function M.load(name)
     follow_files(core)
     add_hints(core)
     busted_tasks.attach(core)
+    local job <const> = environment.get(M.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
     return function(roots, patterns, options)
+      if job then return load_files({ job.file }, patterns, options) end
       local all <const> = {}
       for _, root in ipairs(roots) do
         local is_folder <const> = (uv.fs_stat(root) or {}).type == "directory"

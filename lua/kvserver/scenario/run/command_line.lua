@@ -5,8 +5,10 @@
 --     command_line.begin("mine.lua", { "--seed", "7" })
 --     command_line.seed   --> 7
 local arguments = require "kvserver.base.arguments"
+local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local script_file = require "kvserver.base.script_file"
+local types = require "kvserver.types"
 local uv = require "luv"
 
 local M = {}
@@ -24,6 +26,9 @@ M.is_undecided = false
 
 --- The arguments after the script, and whether its file declares scenarios.
 M.words, M.has_scenarios = {}, false
+
+--- The script, and the working directory at its start.
+M.path, M.directory = nil, nil
 
 local leave_file
 
@@ -48,7 +53,7 @@ end
 -- @tparam string path the script
 -- @tparam {string,...} given the arguments after it
 function M.begin(path, given)
-  M.words, M.has_scenarios = given, declares_scenarios(path)
+  M.path, M.directory, M.words, M.has_scenarios = path, uv.cwd(), given, declares_scenarios(path)
   local seed <const> = math.tointeger(tonumber((M.find "seed"))) or arguments.process_seed
   M.seed, M.has_seed = seed or math.random(SEED_MAX), seed ~= nil
   math.randomseed(M.seed)
@@ -63,10 +68,29 @@ function M.finish()
   leave_file = nil
 end
 
---- Returns the exit code for --strict if a cluster of kv.cluster is undecided.
+--- Returns whether an undecided result is an error. Ends the program if the options or KVSERVER_STRICT are invalid.
+-- @tparam ?boolean strict the value of --strict
+-- @tparam ?boolean no_strict that of --no-strict
+-- @treturn boolean
+function M.is_strict(strict, no_strict)
+  if strict and no_strict then arguments.fail("--strict and --no-strict: expected only one of them", "") end
+  if no_strict then return false end
+  if strict ~= nil then return strict end
+  local text <const> = environment.get "KVSERVER_STRICT" or "1"
+  if text ~= "0" and text ~= "1" then arguments.fail("KVSERVER_STRICT: expected 0 or 1, got " .. text, "") end
+  return text == "1"
+end
+
+local function find_switch(name)
+  local text <const>, first <const> = M.find(name)
+  if not text then return nil end
+  return M.words[first] == "--" .. name or types.boolean(text)
+end
+
+--- Returns the exit code for a cluster of kv.cluster that is undecided, unless the run is not strict.
 -- @treturn ?integer
 function M.exit_code()
-  return M.is_undecided and M.find "strict" and EXIT.UNDECIDED or nil
+  return M.is_undecided and M.is_strict(find_switch "strict", find_switch "no-strict") and EXIT.UNDECIDED or nil
 end
 
 return M

@@ -17,6 +17,7 @@ local exit_guard = require "kvserver.scenario.run.exit_guard"
 local mistake = require "kvserver.base.mistake"
 local nemesis = require "kvserver.scenario.verbs.nemesis"
 local plans = require "kvserver.scenario.verbs.plan"
+local script_search = require "kvserver.scenario.run.script_search"
 
 local M = {}
 
@@ -133,8 +134,9 @@ function M.finish(kv, given)
   for _, scenario in ipairs(kv.list) do
     if is_in_spec or not scenario.block then list[#list + 1] = scenario end
   end
-  local code <const> = list[1] and require("kvserver.scenario.run.runner").run(list, given, left_out)
+  local code = list[1] and require("kvserver.scenario.run.runner").run(list, given, left_out)
   execution.close_rest()
+  if not list[1] then code = script_search.finish() end
   warn_if_idle(given or {})
   return (code or 0) == 0 and command_line.exit_code() or code
 end

@@ -15,25 +15,31 @@
 -- A program is a table with these fields:
 --
 --   arguments   the first arguments of each child
---   env         further variables of its environment
+--   env, cwd    further variables of its environment, and its working directory
 --   repeated    a program that also writes a report (default: this one); false if no seed is to be repeated
+--   keeps_reports   true: the user has asked for reports, so a search that passes keeps one, too
+--   start_work  the work of a child before its test begins, beyond the start of this program
 --   jobs        the number of parallel children (default: one per processor)
 local blind_spots = require "kvserver.scenario.verbs.blind_spots"
 local children = require "kvserver.scenario.run.children"
+local files = require "kvserver.base.files"
+local json = require "kvserver.json"
 local progress = require "kvserver.base.progress"
 local report = require "kvserver.scenario.run.report"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local verdicts = require "kvserver.scenario.run.verdict"
 
 local M = {}
 
 -- A unit of work is about a millisecond of processor time.
-local SEED_WORK <const>, EVENT_WORK <const>, OPERATION_WORK <const> = 30, 0.006, 0.4
+local SEED_WORK <const>, EVENT_WORK <const>, OPERATION_WORK <const> = 15, 0.006, 0.4
 -- A plain run ends after this much work, or after this many seeds that were not replaced.
-local WORK_MAX <const>, SEEDS_MAX <const> = 5000, 100
+local WORK_MAX <const>, SEEDS_MAX <const> = 5000, 200
 -- As long as all seeds were replaced, it continues up to this much work, and for at least this many seeds.
 local REPLACED_WORK_MAX <const>, REPLACED_SEEDS_MIN <const> = 3 * WORK_MAX, 10
 local SKIPPED_SEEDS_MAX <const> = 10
+local SEVERITY <const> = { skipped = 1, pass = 2, idle = 3, discarded = 4, undecided = 5, fail = 6 }
 local CHILD_TIMEOUT_MS <const> = 600000
 -- In a range of at least this many seeds, each event of kv.sometimes must happen at least once.
 local SOMETIMES_SEEDS_MIN <const> = 50
@@ -44,7 +50,8 @@ local SOMETIMES_SEEDS_MIN <const> = 50
 -- @tparam ?table cluster
 -- @treturn boolean
 function M.has_random_faults(cluster)
-  return cluster ~= nil and cluster.world.virtual == true and cluster.nemeses_count ~= nil and not cluster.plan
+  if not cluster or not cluster.world.virtual or cluster.plan then return false end
+  return cluster.nemeses_count ~= nil or cluster.nested_work ~= nil
 end
 
 --- Returns the part of a result that a search needs.
@@ -52,6 +59,7 @@ end
 -- @treturn table some of its fields, and `work`. There are two further verdicts, for seeds that prove nothing by
 -- chance: "idle" (a nemesis has caused no fault) and "discarded"
 function M.outcome_of(result)
+  local nested_work <const> = result.cluster and result.cluster.nested_work or 0 -- see kvserver.scenario.run.standalone
   local verdict = result.verdict
   if result.is_chance then verdict = result.is_discarded and "discarded" or "idle" end
   return {
@@ -59,8 +67,36 @@ function M.outcome_of(result)
     happened = result.happened, kept = result.kept, counts = result.counts, gap_ms = result.gap_ms,
     warnings = result.warnings, blind_spots = result.blind_spots,
     last_lines = verdict ~= "pass" and report.ending { lines = result.lines } or nil,
-    work = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK,
+    work = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK + nested_work,
   }
+end
+
+--- Returns the outcome of a seed that has had no cluster with random faults.
+-- @tparam string verdict
+-- @treturn table
+function M.plain_outcome(verdict)
+  return M.outcome_of {
+    verdict = verdict, why = "no nemesis was started", ms = 0, operations = 0, happened = {}, counts = {}, history = {},
+    lines = {},
+  }
+end
+
+--- Combines the outcomes of two runs of one test.
+-- @tparam ?table earlier
+-- @tparam table later
+-- @treturn table the one with the worse verdict, which now has the sums of both, and the seed of `earlier`
+function M.combine(earlier, later)
+  if not earlier then return later end
+  local worse, other = earlier, later
+  if SEVERITY[later.verdict] > SEVERITY[earlier.verdict] then worse, other = later, earlier end
+  worse.seed = earlier.seed
+  for _, name in ipairs { "work", "ms", "operations" } do worse[name] = worse[name] + other[name] end
+  for name, happened in pairs(other.happened) do worse.happened[name] = worse.happened[name] or happened end
+  for id, text in pairs(worse.blind_spots and other.blind_spots or {}) do worse.blind_spots[id] = text end
+  worse.warnings = worse.warnings or {}
+  for _, text in ipairs(other.warnings or {}) do table.insert(worse.warnings, text) end
+  if other.kept then files.remove_tree(other.kept) end
+  return worse
 end
 
 --- Sends the outcome of its seed from a child to the search.
@@ -69,12 +105,13 @@ function M.send(outcome)
   children.send("seed", outcome)
 end
 
--- Returns the outcome of a seed; after a crash, only seed, verdict and why.
+-- Returns the outcome of a seed; after a crash, only seed, verdict, why and has_timed_out.
 local function run_child(forking, seed)
   local ended <const> = forking:run("--seed=" .. seed, CHILD_TIMEOUT_MS)
-  local one = ended.messages[1] and ended.messages[1].value
+  local one = ended.messages[1] and json.restore_bytes(ended.messages[1].value)
   if not one or not ended.has_succeeded and one.verdict ~= "fail" then
     one = { verdict = "fail", why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
+    one.has_timed_out = ended.has_timed_out
   end
   one.seed = seed
   return one
@@ -85,7 +122,8 @@ end
 -- @tparam integer seed
 -- @treturn table its outcome
 function M.run_alone(program, seed)
-  local forking <close> = children.forking(program.arguments, { env = program.env, keeps_errors = true })
+  local forking <close> = children.forking(program.arguments,
+    { env = program.env, cwd = program.cwd, keeps_errors = true })
   local one <const> = run_child(forking, seed)
   forking:finish()
   return one
@@ -113,7 +151,8 @@ function Search:add(one)
   self.done, self.verdicts[one.verdict] = self.done + 1, self:count(one.verdict) + 1
   self.first[one.verdict] = self.first[one.verdict] or one
   if not one.ms then return end
-  self.work, self.ms, self.operations = self.work + one.work, self.ms + one.ms, self.operations + one.operations
+  self.work = self.work + one.work + (self.program.start_work or 0)
+  self.ms, self.operations = self.ms + one.ms, self.operations + one.operations
   for name, count in pairs(one.counts) do self.counts[name] = (self.counts[name] or 0) + count end
   if not self.warnings and one.warnings and one.warnings[1] then self.warnings = one.warnings end
   if one.gap_ms then self.gap_ms = math.max(self.gap_ms or 0, one.gap_ms) end
@@ -147,7 +186,7 @@ function Search:run()
   local has_failure = false -- a later seed cannot change the result then
   local function work()
     local forking <close> = children.forking(self.program.arguments,
-      { env = self.program.env, keeps_errors = not self.last_seed })
+      { env = self.program.env, cwd = self.program.cwd, keeps_errors = not self.last_seed })
     while self:share() < 1 and not has_failure and next_seed <= (self.last_seed or math.maxinteger) do
       next_seed = next_seed + 1
       local one <const> = run_child(forking, next_seed - 1)
@@ -164,14 +203,14 @@ function Search:run()
   children.in_parallel(self.jobs, work)
 end
 
---- Runs a seed again, for its report, whose folder it adds to the outcome.
--- @tparam table one the outcome of the seed
--- @treturn boolean false if the seed had another verdict this time
+-- Runs a seed again, and adds its report to its outcome. Returns false if the seed had another verdict this time.
 function Search:repeat_seed(one)
-  if one.kept or not one.ms or self.program.repeated == false then return true end
+  if one.kept or one.has_timed_out or self.program.repeated == false then return true end
   local again <const> = M.run_alone(self.program.repeated or self.program, one.seed)
   one.kept = again.kept
-  return again.verdict == one.verdict
+  if again.verdict ~= one.verdict then return false end
+  one.why = again.why -- it can name the report
+  return true
 end
 
 local UNREPEATABLE <const> = "\nthis seed did not fail again, so the scenario depends on something else, such as a "
@@ -187,7 +226,7 @@ function M.over(program, seeds, checks_events)
   self.last_seed, self.checks_events = seeds.last, checks_events
   self:run()
   local failure <const> = self.first.fail
-  if failure and not self:repeat_seed(failure) then failure.why = failure.why .. UNREPEATABLE end
+  if failure and failure.ms and not self:repeat_seed(failure) then failure.why = failure.why .. UNREPEATABLE end
   return self
 end
 
@@ -197,7 +236,7 @@ local function continue(program, first, jobs)
   self:add(first)
   self:run()
   local failure <const> = self.first.fail
-  if not failure or failure == first then return self end
+  if not failure then return self end
   -- The children must not be blamed for what the first run had and they lack, such as the effects of an earlier test.
   local control <const> = M.run_alone(program, first.seed)
   if control.verdict == "fail" then
@@ -216,10 +255,15 @@ end
 
 --- Continues a plain run with the seeds after its own.
 -- @tparam table program
--- @tparam table first the outcome of the run, which this process has done
+-- @tparam table first the outcome of the run, which this process has done; it has not failed
 -- @return the search
 function M.continue(program, first)
-  return continue(program, first)
+  local self <const> = continue(program, first)
+  local verdict <const>, _, example <const> = self:verdict()
+  local shown <const> = example or program.keeps_reports and self.first.pass
+  if shown and shown ~= first and verdict ~= "fail" then self:repeat_seed(shown) end
+  if first.kept and shown ~= first and not program.keeps_reports then files.remove_tree(first.kept) end
+  return self
 end
 
 -- ---- the result ----
@@ -241,6 +285,18 @@ function Search:replaced()
       discarded.why:match "[^\n]*"))
   end
   return lines
+end
+
+--- Prints on standard error what a search that has passed has tried and missed.
+-- @tparam string name that of the test
+function Search:print_notes(name)
+  local lines <const> = self:replaced()
+  table.insert(lines, 1, "passed with " .. self:range())
+  local missing <const> = report.missing_events(self.happened)
+  if missing then table.insert(lines, "did not happen with these seeds: " .. missing) end
+  for _, line in ipairs(lines) do io.stderr:write(texts.terminal(("%s: %s"):format(name, line)), "\n") end
+  report.warn { name = name, warnings = self.warnings }
+  report.warn { name = name, warnings = blind_spots.lines(self.blind_spots) }
 end
 
 -- Returns the verdicts of single seeds that make the search undecided.

@@ -1,6 +1,7 @@
 --- Implements --shrink: turns a seed that fails into a scenario with few faults, shrunk.lua.
 --
 --     local result = shrink.run(scenario, options)
+--     shrink.run_briefly(scenario, options, failure)   -- after a plain run
 --
 -- shrink/search.lua chooses the candidates, shrink/candidate.lua runs them, and shrink/file.lua composes the file. Even
 -- the first run is in a child process, because the failure can be a crash of the program.
@@ -24,6 +25,8 @@ local USAGE <const> = "Usage: kvserver --script FILE --seed N --shrink [--report
 local RUN_TIMEOUT_MS <const> = 3600000
 -- A candidate can hang. It may take this much real time, and this multiple of the time of the first run.
 local CANDIDATE_TIMEOUT_MS <const>, CANDIDATE_TIMEOUT_TIMES <const> = 60000, 20
+-- A plain run spends about this much work (kvserver.scenario.run.search) on shrinking, if that allows enough runs.
+local BRIEF_WORK <const>, BRIEF_RUNS_MIN <const> = 4000, 10
 
 local function print_indented(text)
   print((text:gsub("[^\n]+", "  %0")))
@@ -85,7 +88,8 @@ local function confirm(self, folder, offset, is_elsewhere)
   return candidate.check_of(outcome) == self.search.check
 end
 
--- The folder has a name of its own, so that a later run of shrunk.lua with the same --report does not replace it.
+-- Writes shrunk.lua and its report. Returns the command that runs it, and its folder. The folder has a name of its own,
+-- so that a later run of shrunk.lua with the same --report does not replace it.
 local function save(self)
   local search <const>, seed <const> = self.search, self.options.seed
   local folder <close> = report.open(self.options, { name = "shrunk " .. self.scenario.name }, seed)
@@ -102,15 +106,23 @@ local function save(self)
   end
   local command <const> = "kvserver --script " .. texts.shell_word(path)
   write_report(self, folder.path, command)
-  print("  run again: " .. command)
-  if uv.fs_stat(folder.path .. "/report.html") then print(("  report: %s/report.html"):format(folder.path)) end
+  return command, folder.path
+end
+
+local function count_effects(faults)
+  local count = 0
+  for _, fault in ipairs(faults) do count = count + (fault.effect and 1 or 0) end
+  return count
+end
+
+local function print_fault(fault)
+  print(("%10.3f  %s"):format(fault.at / 1000, fault.effect or fault.name))
 end
 
 local function print_summary(search, first, wall_ms)
-  local before, faults <const> = 0, search.best.faults
-  for _, fault in ipairs(first.faults) do before = before + (fault.effect and 1 or 0) end
-  print(("shrunk from %d to %d faults"):format(math.max(before, #faults), #faults))
-  for _, fault in ipairs(faults) do print(("%10.3f  %s"):format(fault.at / 1000, fault.effect or fault.name)) end
+  local faults <const> = search.best.faults
+  print(("shrunk from %d to %d faults"):format(math.max(count_effects(first.faults), #faults), #faults))
+  for _, fault in ipairs(faults) do print_fault(fault) end
   if #first.starts == 0 then
     print "  the run has no random faults: it fails without a call of c:nemesis"
   elseif #faults == 0 then
@@ -132,40 +144,76 @@ local function read_source(scenario, options)
   return source
 end
 
+-- Runs the seed of the options, and returns its outcome. If it fails, prepares `self.search`.
+local function run_original(self, runs_max)
+  local name <const>, options <const>, own <const> = self.scenario.name, self.options, self.scenario.plan or {}
+  local started_ms <const>, how <const> = task.now_ms(), { file = options.file, seed = options.seed }
+  local plan <const> = {
+    faults = own.faults, nodes = own.nodes, clients = own.clients, duration = options["for"] or own.duration,
+    slack = options.slack or own.slack,
+  }
+  local first <const> = candidate.run(how, { name = name, plan = plan }, RUN_TIMEOUT_MS)
+  if first.verdict ~= "fail" then return first end
+  local timeout_ms <const> = CANDIDATE_TIMEOUT_MS + CANDIDATE_TIMEOUT_TIMES * (task.now_ms() - started_ms)
+  self.search = searches.new {
+    plan = plan, outcome = first, check_of = candidate.check_of, jobs = options.jobs or uv.available_parallelism(),
+    runs_max = runs_max,
+    run = function(other, limit_ms)
+      return candidate.run(how, { name = name, plan = other, limit_ms = limit_ms }, timeout_ms)
+    end,
+  }
+  return first
+end
+
 --- Runs a scenario with the seed of the options. If it fails, shrinks it and writes shrunk.lua. Prints the results.
 -- @tparam table scenario
 -- @tparam table options the options of the runner
 -- @treturn table name, world, verdict and why (of the original run), wall_ms, is_interrupted
 function M.run(scenario, options)
   local self <const> = { scenario = scenario, options = options, source = read_source(scenario, options) }
-  local started_ms <const>, own <const> = task.now_ms(), scenario.plan or {}
-  local how <const> = { file = options.file, seed = options.seed }
-  local plan <const> = {
-    faults = own.faults, nodes = own.nodes, clients = own.clients, duration = options["for"] or own.duration,
-    slack = options.slack or own.slack,
-  }
+  local started_ms <const> = task.now_ms()
   print(("%s (sim, seed %d)"):format(scenario.name, options.seed))
-  local first <const> = candidate.run(how, { name = scenario.name, plan = plan }, RUN_TIMEOUT_MS)
+  local first <const> = run_original(self)
   local result <const> = { name = scenario.name, world = "sim", verdict = first.verdict, why = first.why }
   print(("%s: %s, %s of scenario time"):format(first.verdict:upper(), scenario.name, texts.duration(first.ms)))
   if first.why then print_indented(first.why) end
-  if first.verdict == "fail" then
-    local timeout_ms <const> = CANDIDATE_TIMEOUT_MS + CANDIDATE_TIMEOUT_TIMES * (task.now_ms() - started_ms)
-    self.search = searches.new {
-      plan = plan, outcome = first, check_of = candidate.check_of, jobs = options.jobs or uv.available_parallelism(),
-      run = function(other, limit_ms)
-        return candidate.run(how, { name = scenario.name, plan = other, limit_ms = limit_ms }, timeout_ms)
-      end,
-    }
+  if self.search then
     result.is_interrupted = run_search(self.search, options)
     if result.is_interrupted then print "interrupted: this is the smallest failure so far" end
     print_summary(self.search, first, task.now_ms() - started_ms)
-    save(self)
+    local command <const>, folder <const> = save(self)
+    print("  run again: " .. command)
+    if uv.fs_stat(folder .. "/report.html") then print(("  report: %s/report.html"):format(folder)) end
   else
     print "  nothing to shrink, because this seed does not fail"
   end
   result.wall_ms = task.now_ms() - started_ms
   return result
+end
+
+--- Shrinks the failure of a plain run, as far as this is quick. Prints and writes nothing unless it removes a fault.
+-- @tparam table scenario
+-- @tparam table options the options of the runner
+-- @tparam table failure the outcome of the seed (kvserver.scenario.run.search)
+-- @treturn string "complete", "interrupted", or "partial" if --shrink may find more
+function M.run_briefly(scenario, options, failure)
+  local runs_max <const> = failure.work and math.floor(BRIEF_WORK / failure.work) or 0
+  local source <const> = runs_max >= BRIEF_RUNS_MIN and file.source(options.file)
+  if not source then return "partial" end
+  local own <const> = setmetatable({ seed = failure.seed }, { __index = options })
+  local self <const> = { scenario = scenario, options = own, source = source }
+  local before <const> = count_effects(run_original(self, runs_max).faults)
+  if not self.search then return "partial" end
+  local is_interrupted <const> = run_search(self.search, options)
+  local faults <const> = self.search.best.faults
+  if count_effects(faults) < before then
+    print(("  shrunk from %d to %d faults: %s"):format(before, count_effects(faults), (save(self))))
+    for _, fault in ipairs(options.quiet and {} or faults) do
+      if fault.effect then print_fault(fault) end
+    end
+  end
+  if is_interrupted then return "interrupted" end
+  return self.search.is_exhausted and "partial" or "complete"
 end
 
 return M

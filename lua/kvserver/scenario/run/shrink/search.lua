@@ -52,11 +52,12 @@ end
 -- @tparam function spec.run (plan, limit_ms) -> outcome; several tasks call it at the same time
 -- @tparam function spec.check_of outcome -> the failed check, or nil
 -- @tparam integer spec.jobs the number of these tasks
+-- @tparam ?integer spec.runs_max the search sets its field `is_exhausted`, and ends, instead of trying more plans
 -- @return the search
 function M.new(spec)
   local self <const> = setmetatable({
     run_plan = spec.run, check_of = spec.check_of, check = spec.check_of(spec.outcome), jobs = spec.jobs, runs = 0,
-    random = sim.prng(1), passes = {},
+    random = sim.prng(1), passes = {}, runs_left = spec.runs_max or math.maxinteger,
   }, Search)
   accept(self, spec.plan, spec.outcome)
   return self
@@ -78,12 +79,18 @@ local function limit_of(self, candidate)
   return (self.outcome.ms - (candidate.saved_ms or 0)) * (1 + MARGIN_SHARE) + MARGIN_MS
 end
 
+-- Returns how many of some runs the limit still allows.
+local function allowed(self, count)
+  if count > self.runs_left then self.is_exhausted = true end
+  return math.min(count, self.runs_left)
+end
+
 -- Accepts the first candidate that fails the same check, and whose outcome satisfies `is_better`. Returns the
 -- candidate, or nil.
 local function accept_first(self, list, is_better)
-  local next_index, found, found_outcome = 1, nil, nil
+  local count <const>, next_index, found, found_outcome = math.min(#list, self.runs_left), 1, nil, nil
   local function work()
-    while list[next_index] and not found do
+    while next_index <= count and not found do
       local index <const> = next_index
       next_index = index + 1
       local outcome <const> = run(self, list[index].plan, limit_of(self, list[index]))
@@ -91,7 +98,8 @@ local function accept_first(self, list, is_better)
       if counts and index < (found or math.huge) then found, found_outcome = index, outcome end
     end
   end
-  children.in_parallel(math.min(self.jobs, #list), work)
+  children.in_parallel(math.min(self.jobs, count), work)
+  self.runs_left = self.runs_left - allowed(self, found or #list) -- runs after `found` depend on `jobs`
   if found then accept(self, list[found].plan, found_outcome) end
   return list[found]
 end
@@ -202,7 +210,9 @@ end
 
 local function passes_without_faults(self, plan)
   local size <const> = ("%s %s %s"):format(plan.nodes, plan.clients, plan.duration)
-  if self.passes[size] == nil then self.passes[size] = run(self, changed(plan, { faults = {} })).verdict == "pass" end
+  if self.passes[size] == nil and allowed(self, 1) == 1 then
+    self.passes[size], self.runs_left = run(self, changed(plan, { faults = {} })).verdict == "pass", self.runs_left - 1
+  end
   return self.passes[size]
 end
 

@@ -1,0 +1,228 @@
+-- Tests that a plain run continues with further seeds: with --script, for a plain script, and under busted.
+local directory = require "spec.support.directory"
+local files = require "kvserver.base.files"
+local json = require "kvserver.json"
+local process = require "kvserver.process"
+local uv = require "luv"
+
+-- The first seed is 1. `costly` makes each seed count as a share of the budget, without taking that time.
+local HEAD <const> = [[
+local kv = require "kvserver.scenario"
+local function faults(c)
+  local nemesis = c:nemesis { kill = { every = "100ms", lasts = "10ms" } }
+  kv.sleep "1s"
+  nemesis:stop()
+end
+local searches, share = require "kvserver.scenario.run.search", 0.2
+local function costly(new_share) share = new_share end
+local outcome_of = searches.outcome_of
+function searches.outcome_of(result)
+  local outcome = outcome_of(result)
+  outcome.work = 5000 * share
+  return outcome
+end
+local function by_chance(why) require("kvserver.scenario.run.execution").undecided(why, true) end
+local command_line = require "kvserver.scenario.run.command_line"
+if not command_line.has_seed then command_line.seed = 1 end
+]]
+
+local function run(dir, args, how)
+  return process.run {
+    args = { uv.fs_realpath(process.self()), table.unpack(args) }, cwd = dir.path, timeout_ms = 300000,
+    stdin = how and how.stdin, env = { TMPDIR = dir.path, LUA_CPATH = ";;", KVSERVER_STRICT = how and how.strict },
+  }
+end
+
+local function source(body)
+  return HEAD .. ('kv.scenario("s", { nodes = 3 }, function(c) %s end)'):format(body)
+end
+
+local function run_scenario(body, ...)
+  local dir <close> = directory.new()
+  dir:write("s.lua", source(body))
+  local done <const> = run(dir, { "--script", "s.lua", "--quiet", ... })
+  done.names = files.names(dir.path)
+  return done
+end
+
+local function count(text, pattern)
+  return select(2, text:gsub(pattern, ""))
+end
+
+describe("a plain run of a scenario", function()
+  it("continues until a seed fails, and prints the failure once, with its command", function()
+    local done <const> = run_scenario 'faults(c) assert(kv.seed() < 3, "a " .. "late seed")'
+    assert.equal(1, done.code)
+    assert.matches("\nFAIL: s, seeds 1 to 3, [^\n]*\n  seed 3: s.lua:%d+: a late seed\n", done.stdout)
+    assert.same({ 1, 1 }, { count(done.stdout, "a late seed"), count(done.stdout, "run again") })
+    assert.matches("run again: kvserver --script s.lua --world sim --seed 3\n  report: ", done.stdout, 1, true)
+    assert.matches("\n0 passed, 1 failed, 0 undecided, 0 skipped\n$", done.stdout)
+  end)
+
+  it("tries the same seeds with any number of jobs, and ignores a failure after its budget #long", function()
+    for _, jobs in ipairs { "1", "7" } do
+      local done <const> = run_scenario("faults(c) assert(kv.seed() <= 5)", "--jobs", jobs)
+      assert.same({ 0, "", { "s.lua" } }, { done.code, done.stderr, done.names })
+      assert.matches("\nPASS: s, seeds 1 to 5, .*\n1 passed, 0 failed", done.stdout)
+    end
+  end)
+
+  it("is a single run without a nemesis, with --seed, and if one seed uses up the budget #long", function()
+    assert.matches("\nPASS: s, [%d.]+ m?s of", run_scenario("assert(kv.seed() == 1)").stdout)
+    assert.matches("\nPASS: s, [%d.]+ m?s of", run_scenario("faults(c) assert(kv.seed() == 1)", "--seed", "1").stdout)
+    assert.matches("\nPASS: s, seed 1, ", run_scenario("costly(1) faults(c) assert(kv.seed() == 1)").stdout)
+  end)
+
+  it("also continues if only a second cluster has a nemesis #long", function()
+    local done <const> = run_scenario "faults(kv.cluster { nodes = 3 }) assert(kv.seed() < 2)"
+    assert.matches("\nFAIL: s, seeds 1 to 2, ", done.stdout)
+  end)
+
+  it("replaces seeds that prove nothing, also costly ones, and is undecided if all are like that #long", function()
+    local done = run_scenario 'costly(1) faults(c) if kv.seed() < 4 then by_chance "no luck" end'
+    assert.same({ 0, { "s.lua" } }, { done.code, done.names })
+    assert.matches("\nPASS: s, seeds 1 to 4, .*\n  a nemesis caused no fault: in 3 seeds\n", done.stdout)
+    done = run_scenario 'costly(1) faults(c) by_chance "no luck"'
+    assert.equal(3, done.code)
+    assert.matches("\nUNDECIDED: s, seeds 1 to 10, [^\n]*\n  10 of 10 seeds are idle; seed 1: no luck\n", done.stdout)
+  end)
+
+  it("is undecided if one seed is undecided for another reason #long", function()
+    local done <const> = run_scenario 'faults(c) if kv.seed() == 2 then kv.undecided "no idea" end'
+    assert.equal(3, done.code)
+    assert.matches("1 of 5 seeds are undecided; seed 2: no idea\n  run again: [^\n]*seed 2\n  report: ", done.stdout)
+  end)
+
+  it("does not fail for an event of kv.sometimes that never happens #long", function()
+    local done <const> = run_scenario 'costly(1 / 60) kv.sometimes("never", function() return false end) faults(c)'
+    assert.equal(0, done.code)
+    assert.matches("\n  did not happen with these seeds: never\n", done.stdout)
+  end)
+
+  it("is one test in a JUnit file, and writes the reports of the first and the failed seed #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", source "costly(0.11) faults(c) assert(kv.seed() < 4)")
+    assert.equal(1, run(dir, { "--script", "s.lua", "--junit", "j.xml", "--report", "r" }).code)
+    assert.matches('tests="1" failures="1".*seed 4', dir:read "j.xml")
+    assert.same({ "latest", "s-sim-1", "s-sim-4" }, files.names(dir.path .. "/r"))
+  end)
+
+  it("works for a scenario from stdin #long", function()
+    local dir <close> = directory.new()
+    local done <const> = run(dir, { "--script", "-" }, { stdin = source 'faults(c) assert(kv.seed() < 3, "late")' })
+    assert.matches("\n  seed 3: stdin:%d+: late\n", done.stdout)
+  end)
+
+  it("does not blame a scenario that needs the effects of an earlier one #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", HEAD .. [[
+      local is_prepared = false
+      kv.scenario("first", { nodes = 3 }, function() is_prepared = true end)
+      kv.scenario("second", { nodes = 3 }, function(c) faults(c) assert(is_prepared, "unprepared") end)]])
+    local done <const> = run(dir, { "--script", "s.lua" })
+    assert.equal(0, done.code)
+    assert.matches("^second: note: no further seeds were tried, [^\n]*unprepared\n$", done.stderr)
+  end)
+
+  it("shrinks its failure to a file that fails, and says nothing if no fault can go #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", source 'costly(0.01) faults(c) assert(not c.counts.kill, "killed")')
+    local done = run(dir, { "--script", "s.lua", "--quiet" })
+    local path <const> = assert(done.stdout:match "\n  shrunk from %d+ to 1 faults: kvserver %-%-script (%S+)\n")
+    assert.matches("\nFAIL: s, .*killed", run(dir, { "--script", path }).stdout)
+    done = run_scenario [[costly(0.01) kv.never("a kill", function() return c.counts.kill ~= nil end)
+      c:nemesis { kill = { every = "1s" } } kv.sleep "5s"]]
+    assert.equal(1, done.code)
+    assert.not_matches("shr[iu]nk", done.stdout)
+  end)
+end)
+
+describe("a plain script with kv.cluster", function()
+  local function run_script(body, options)
+    local dir <close> = directory.new()
+    dir:write("s.lua", HEAD .. ('faults(kv.cluster { nodes = 3, %s }) print "hello" %s'):format(options or "", body))
+    return run(dir, { "--script", "s.lua", "word" })
+  end
+
+  it("continues with further seeds, and prints its output once #long", function()
+    local done = run_script 'assert(kv.seed() < 3, arg[1])'
+    assert.same({ 1, "hello\n" }, { done.code, done.stdout })
+    assert.matches("s.lua:%d+: word\n.*\n  run again: kvserver %-%-script s.lua word %-%-seed 3\n$", done.stderr)
+    done = run_script ""
+    assert.same({ 0, "hello\n", "s.lua: passed with seeds 1 to 5\n" }, { done.code, done.stdout, done.stderr })
+  end)
+
+  it("runs once if the cluster has a seed of its own #long", function()
+    local done <const> = run_script("", "seed = 9")
+    assert.same({ 0, "" }, { done.code, done.stderr })
+  end)
+end)
+
+describe("a plain run under busted", function()
+  -- Returns the tests as lines "STATUS NAME", their messages by these lines, and the result of the process.
+  local function busted(dir, how, ...)
+    local args <const> = { uv.fs_realpath(arg[0]), "--ignore-lua", "-o", "json", ... }
+    local done <const>, lines <const>, messages <const> = run(dir, args, how), {}, {}
+    local results <const> = assert(json.decode(done.stdout))
+    for _, status in ipairs { "successes", "failures", "errors", "pendings" } do
+      for _, test in ipairs(results[status]) do
+        table.insert(lines, status .. " " .. test.name)
+        messages[lines[#lines]] = test.message
+      end
+    end
+    return lines, messages, done
+  end
+
+  it("repeats only the test that has had a nemesis, with the options of busted #long", function()
+    local dir <close> = directory.new()
+    for _, name in ipairs { "/project", "/project/lib" } do assert(files.make_directory(dir.path .. name)) end
+    dir:write("project/.busted", 'return { default = { helper = "helper.lua", ROOT = { "my_spec.lua" } } }')
+    dir:write("project/helper.lua", "_G.LATE = 3")
+    dir:write("project/lib/mine.lua", 'return "a late seed"')
+    dir:write("project/my_spec.lua", HEAD .. [[
+      describe("a #tag", function()
+        local c
+        before_each(function() c = kv.cluster { nodes = 3 } end)
+        it("same %", function() faults(c) end)
+        it("same %", function() faults(c) assert(kv.seed() < LATE, (require "mine")) end)
+        it("no nemesis", function() assert(kv.seed() == 1) end)
+      end)
+      it("no tag", function() error "it runs" end)]])
+    local lines, messages, done = busted(dir, nil, "-C", "project", "-m", "lib/?.lua", "-t", "tag")
+    assert.same({ "successes a #tag same %", "successes a #tag no nemesis", "failures a #tag same %" }, lines)
+    assert.matches("a late seed\n.*report: .*run again: .*%-%-seed=3 .*\n  tried: seeds 1 to 3$", messages[lines[3]])
+    assert.equal("a #tag same %: passed with seeds 1 to 5\n", done.stderr)
+  end)
+
+  it("repeats a scenario, and the whole block of a cluster from setup; but nothing with --seed #long", function()
+    local dir <close> = directory.new()
+    dir:write(".busted", "return { default = { seed = 11 } }")
+    dir:write("my_spec.lua", HEAD .. [[
+      kv.scenario("scenario", { nodes = 3 }, function(c) faults(c) assert(kv.seed() < 13, "late") end)
+      describe("block", function()
+        local c
+        setup(function() c = kv.cluster { nodes = 3 } end)
+        it("one", function() faults(c) c.is_used = true end)
+        it("two", function() assert(c.is_used and kv.seed() ~= 4, "late") end)
+      end)]])
+    local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
+    assert.same({
+      "successes block one", "successes block two", "failures scenario", "failures block the cluster of this block",
+    }, lines)
+    assert.matches("late\n.*%-%-seed=13 ", messages[lines[3]])
+    assert.matches("late\n.*%-%-seed=4 ", messages[lines[4]])
+    assert.equal(0, select(3, busted(dir, nil, "--seed=2", "my_spec.lua")).code)
+  end)
+
+  it("replaces seeds that prove nothing, and is undecided if all are like that #long", function()
+    local dir <close> = directory.new()
+    dir:write("my_spec.lua", HEAD .. [[
+      costly(1)
+      it("rare", function() faults(kv.cluster { nodes = 3 }) if kv.seed() < 3 then by_chance "no luck" end end)
+      it("never", function() faults(kv.cluster { nodes = 3 }) by_chance "no luck" end)]])
+    local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
+    assert.same({ "successes rare", "failures never" }, lines)
+    assert.matches("^undecided: 10 of 10 seeds are idle; seed 1: no luck\n  run again: ", messages[lines[2]])
+    assert.same({ "successes rare", "pendings never" }, (busted(dir, { strict = "0" }, "my_spec.lua")))
+  end)
+end)
