@@ -147,8 +147,7 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
   end
   local nemesis = c:nemesis {
     kill = { every = "3s", lasts = "2s" }, partition = { every = "2s", lasts = "2s" },
-    pause = { every = "4s", lasts = "1s" }, disk = { every = "4s", lasts = "2s" },
-    workers = { long_pauses = true }, requests = {},
+    pause = { every = "4s", lasts = "1s" }, disk = { every = "4s", lasts = "2s" }, workers = {},
   }
   kv.sleep(kv.duration "15s")
   nemesis:stop()
@@ -187,7 +186,7 @@ kv.scenario("a fair lock has one holder, and serves every waiter once the faults
   end
   local nemesis <const> = c:nemesis {
     kill = { every = "4s", lasts = "2s" }, partition = { every = "4s", lasts = "2s" },
-    pause = { every = "4s", lasts = "1s" }, workers = { long_pauses = true }, requests = {},
+    pause = { every = "4s", lasts = "1s" }, workers = {},
   }
   kv.sleep(kv.duration "15s")
   nemesis:stop()

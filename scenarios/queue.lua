@@ -32,9 +32,7 @@ kv.scenario("a queue counts each job once, although its workers crash", { nodes 
   for i = 1, JOBS do c.kv.put("job/" .. i, "payload") end
   local workers <const> = {}
   for i = 1, 3 do workers[i] = c:worker("w" .. i, function() work(c) end) end
-  local nemesis <const> = c:nemesis {
-    workers = { every = "300ms", long_pauses = true }, requests = { every = "300ms" }, kill = { every = "1s" },
-  }
+  local nemesis <const> = c:nemesis { workers = { every = "300ms" }, kill = { every = "1s" } }
   for _, worker in ipairs(workers) do worker:join() end
   nemesis:stop()
   c:calm()

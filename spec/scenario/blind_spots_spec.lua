@@ -7,18 +7,11 @@ local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
 local uv = require "luv"
 
-local function found_by(f)
+local function spots_of(f)
   local result <const> = execution.run("a scenario", { nodes = 1 }, f, { world = "sim", seed = 1 })
   result.cluster:destroy()
   assert.equal("pass", result.verdict, result.why)
-  return result.blind_spots
-end
-
--- Returns the lines, except for the one that each nemesis with the default pauses has.
-local function spots_of(f)
-  local found <const> = found_by(f)
-  found.pauses = nil
-  return table.concat(blind_spots.lines(found), "\n")
+  return table.concat(blind_spots.lines(result.blind_spots), "\n")
 end
 
 local function idle()
@@ -55,129 +48,6 @@ describe("the tasks of a worker that has returned", function()
   it("are none if they only read, or renew a lock", function()
     assert.equal("", with_task("get", "k"))
     assert.equal("", under_nemesis({}, function(c) assert(c:connect():lock("l", { ttl = "1s" })) end))
-  end)
-end)
-
-describe("the lease of a worker", function()
-  local TAKE <const> = {
-    connect = function(c, ttl) c:connect():lock("l", { ttl = ttl }) end,
-    client = function(c, ttl) c:client():lock("l", { ttl = ttl }) end,
-    txn = function(c) c.kv.txn({ { key = "l", exists = false } }, { { put = "l", value = "", ttl_ms = 10000 } }) end,
-    put = function(c, ttl) c.kv.put("cache", "v", { ttl = ttl }) end,
-  }
-  for _, row in ipairs {
-    { "connect", "31s", is_blind = true }, { "client", "31s", is_blind = true }, { "txn", "10s", is_blind = true },
-    { "connect", "30s" }, { "client", "30s" }, { "put", "60s" }, { "connect", "60s", kind = "kill" },
-    { "connect", "3s", lasts = "2s", is_blind = true }, { "connect", "60s", lasts = "60s" },
-    { "connect", "20s", time = "5s", is_blind = true },
-    -- A long pause can last almost 30 s, although none in this run does.
-    { "connect", "29s", lasts = "2s", long_pauses = true },
-    { "connect", "30s", lasts = "2s", long_pauses = true, is_blind = true },
-  } do
-    local how <const>, ttl <const>, kind <const> = row[1], row[2], row.kind or "pause"
-    local length <const> = (row.lasts or "the default length") .. (row.long_pauses and " and long pauses" or "")
-    local title <const> = ("from %s for %s, with a %s of %s,"):format(how, ttl, kind, length)
-    it(title .. (row.is_blind and " is a blind spot" or " is no blind spot"), function()
-      local text <const> = under_nemesis({ kinds = { kind }, lasts = row.lasts, long_pauses = row.long_pauses },
-        function(c)
-          TAKE[how](c, ttl)
-          idle()
-        end, row.time or "62s")
-      assert.matches(row.is_blind and ("^not tested: no pause outlasts the lease of %s that w"):format(ttl) or "^$",
-        text)
-    end)
-  end
-
-  it("is named by the longest TTL that the worker has got", function()
-    assert.matches("the lease of 90s", under_nemesis({ kinds = { "pause" } }, function(c)
-      local client <const> = c:client()
-      kv.sleep "60ms"
-      client:put("a", "v", { ttl = "90s", if_none_match = "*" })
-      assert.is_false(client:put("a", "v", { ttl = "1h", if_none_match = "*" }).ok)
-      client:put("b", "v", { ttl = "60s", if_none_match = "*" })
-      idle()
-    end))
-  end)
-
-  it("is a blind spot if the nemesis stops less than its TTL after it was first taken", function()
-    assert.matches("the lease of 20s", under_nemesis({ kinds = { "pause" } }, function(c)
-      c:connect():lock("short", { ttl = "1s" }):release()
-      kv.sleep "10s"
-      TAKE.connect(c, "20s")
-      while true do kv.sleep "100ms" end
-    end, "29s"))
-  end)
-
-  it("is a blind spot if the scenario ends during the pause that waits for it", function()
-    assert.matches("the lease of 20s", spots_of(function(c)
-      c:worker("w", function()
-        TAKE.connect(c, "20s")
-        idle()
-      end)
-      c:nemesis { workers = { kinds = { "pause" } } }
-      kv.sleep "5s"
-    end))
-  end)
-
-  it("is no blind spot if the scenario has taken it, or has paused the worker for long enough", function()
-    assert.equal("", spots_of(function(c)
-      c.kv.put("own", "v", { ttl = "1h", if_none_match = "*" })
-      local w <const> = c:worker("w", function()
-        c.kv.put("l", "v", { ttl = "1s", if_none_match = "*" })
-        idle()
-      end)
-      local nemesis <const> = c:nemesis { workers = { kinds = { "pause" }, lasts = "10ms" } }
-      kv.sleep "200ms"
-      nemesis:stop()
-      w:pause()
-      kv.sleep "2s"
-      w:resume()
-    end))
-  end)
-end)
-
-describe("the length of the pauses", function()
-  local function line_of(options, finish)
-    return found_by(function(c)
-      local w <const> = c:worker("w", idle)
-      local nemesis <const> = c:nemesis { workers = options }
-      kv.sleep "3s"
-      nemesis:stop()
-      if finish then finish(w) end
-    end).pauses
-  end
-
-  it("is a blind spot with the defaults, which names the longest pause and the option", function()
-    assert.matches("^the longest pause of a worker was 0%.%d+ s; .*long_pauses = true", line_of {})
-    assert.matches("was 7%.000 s", line_of({ every = "100ms" }, function(w)
-      w:pause()
-      kv.sleep "7s"
-      w:resume()
-    end))
-  end)
-
-  it("is none if the scenario has chosen it, or if there are no pauses", function()
-    for name, value in pairs { long_pauses = false, lasts = "1ms", kinds = { "kill" } } do
-      assert.is_nil(line_of { [name] = value })
-    end
-    assert.is_nil(line_of { long_pauses = true })
-  end)
-
-  it("includes a pause that lasts until the end", function()
-    assert.matches("was [45]%.%d+ s", found_by(function(c)
-      c:worker("w", function()
-        c:client():lock("l", { ttl = "20s" })
-        idle()
-      end)
-      c:nemesis { workers = { kinds = { "pause" } } }
-      kv.sleep "5s"
-    end).pauses)
-  end)
-
-  it("is the longest of all seeds", function()
-    local all <const> = {}
-    for _, seconds in ipairs { 9, 10, 2 } do blind_spots.merge(all, { pauses = ("was %.3f s"):format(seconds) }) end
-    assert.same({ pauses = "was 10.000 s" }, all)
   end)
 end)
 
@@ -314,10 +184,12 @@ describe("a blind spot", function()
       local kv = require "kvserver.scenario"
       local function hold(c, name)
         c:worker(name, function()
-          c:connect():lock("l", { ttl = "1m" })
-          while true do kv.sleep "1ms" end
+          kv.spawn(function()
+            kv.sleep "50ms"
+            c.kv.put("k", "v")
+          end)
         end)
-        kv.sleep "20ms"
+        c:worker("other", function() while true do kv.sleep "1ms" end end)
         local nemesis = c:nemesis { workers = { kinds = { "pause" } } }
         kv.sleep "100ms"
         nemesis:stop()
@@ -333,7 +205,7 @@ describe("a blind spot", function()
       cwd = dir.path, timeout_ms = 60000,
     }
     assert.equal(0, done.code, done.stdout .. done.stderr)
-    for _, name in ipairs { "first", "second" } do assert.matches("not tested: [^\n]* that " .. name, done.stderr) end
+    for _, name in ipairs { "first", "second" } do assert.matches("not tested: tasks of " .. name, done.stderr) end
   end)
 
   it("is printed once for a seed or a range, and keeps the exit code of --strict", function()
@@ -342,11 +214,13 @@ describe("a blind spot", function()
       local kv = require "kvserver.scenario"
       kv.scenario("s", { nodes = 1 }, function(c)
         c:worker("w", function()
-          c:connect():lock("l", { ttl = math.random(40, 90) .. "s" })
-          while true do kv.sleep "1ms" end
+          kv.spawn(function()
+            kv.sleep "50ms"
+            c.kv.put("k", "v")
+          end)
         end)
-        kv.sleep "20ms"
-        c:nemesis { workers = { kinds = { "pause" }, long_pauses = false } }
+        c:worker("other", function() while true do kv.sleep "1ms" end end)
+        c:nemesis { workers = { kinds = { "pause" } } }
         kv.sleep "100ms"
       end)]])
     for _, seeds in ipairs { "--seed=1", "--seeds=1..3" } do

@@ -8,6 +8,7 @@
 -- The code on the stack of a task has two owners. The *application* is the user's code with the client library, and
 -- none of it runs after a kill. The *laboratory* plays the operating system, so it still frees timers and connections.
 local mistake = require "kvserver.base.mistake"
+local scenario_clock = require "kvserver.world.scenario_clock"
 local script_file = require "kvserver.base.script_file"
 
 local M = {}
@@ -18,6 +19,9 @@ Group.__index = Group
 local next <const>, running <const> = next, coroutine.running
 
 local group_of <const> = setmetatable({}, { __mode = "k" }) -- the coroutine of a task -> its group
+-- A world -> the readings of its clock by the user's code: `at` (the last time), `threads` (the set of those that have
+-- read it at this time) and `is_timed` (a task of a group has read it).
+local readings <const> = setmetatable({}, { __mode = "k" })
 local has_groups = false
 
 local function note_module(name, path)
@@ -28,12 +32,13 @@ end
 --- Creates an empty group.
 -- @tparam function on_step gets the `request` of M.step; must not wait
 -- @tparam function on_module gets the name and the path of each module that a task loads from a file
--- @return the group. Its owner adds the length of each pause to `paused_ms`. kvserver.world.host keeps the handles of
+-- @return the group. Its owner calls `count_pause` after each pause. kvserver.world.host keeps the handles of
 -- task.spawn in the set `unjoined`, for as long as they can deliver an error
 function M.new(on_step, on_module)
   has_groups, script_file.on_module = true, note_module
   return setmetatable({
-    tasks = {}, unjoined = {}, live_count = 0, paused_ms = 0, on_step = on_step, on_module = on_module,
+    tasks = {}, unjoined = {}, live_count = 0, paused_ms = 0, counted_until = 0, on_step = on_step,
+    on_module = on_module,
   }, Group)
 end
 
@@ -53,13 +58,50 @@ function M.of(thread)
 end
 
 --- Returns the clock for the laboratory's time limits. It stands still while the calling task is paused, because such a
--- limit would otherwise blame the cluster for the pause.
+-- limit would otherwise blame the cluster for the pause. Outside a group, it is kvserver.world.scenario_clock.
 -- @param world
 -- @return an object with the methods `now` and `sleep`
 function M.clock(world)
   local group <const> = M.current(world)
-  if not group then return world end
+  if not group then return scenario_clock.of(world) end
   return setmetatable({ now = function() return world:now() - group.paused_ms end }, { __index = world })
+end
+
+--- Implements a sleep of the user's code. Outside a group, it does not count the time of stalls.
+-- @param world
+-- @tparam number ms
+function M.sleep(world, ms)
+  if M.current(world) then return world:sleep(ms) end
+  scenario_clock.of(world):sleep(ms)
+end
+
+--- Returns the time for the user's code, and notes that the calling task relies on it.
+-- @param world
+-- @treturn number
+function M.read_clock(world)
+  local now <const> = world:now()
+  if not has_groups then return now end
+  local reading <const> = readings[world] or {}
+  if reading.at ~= now then reading.at, reading.threads = now, {} end
+  readings[world], reading.threads[world.tasks:current() or running()] = reading, true
+  reading.is_timed = reading.is_timed or M.current(world) ~= nil
+  return now
+end
+
+--- Returns whether a task of any group has called M.read_clock.
+-- @param world
+-- @treturn boolean
+function M.is_timed(world)
+  return readings[world] ~= nil and readings[world].is_timed
+end
+
+--- Returns whether a task has called M.read_clock at the current time.
+-- @param world
+-- @tparam ?thread thread the coroutine of the task (default: any)
+-- @treturn boolean
+function M.has_just_read_clock(world, thread)
+  local reading <const> = readings[world]
+  return reading ~= nil and reading.at == world:now() and (not thread or reading.threads[thread] == true)
 end
 
 --- Returns whether code belongs to the application.
@@ -92,7 +134,7 @@ function Group:spawn(world, f, ...)
     world.hosting:take_tasks(true)
     return f(...)
   end, ...)
-  task:hold(self.is_held)
+  task:hold(self.is_held or self.is_frozen)
   table.insert(#self.tasks > 2 * self.live_count and live_tasks(self) or self.tasks, task)
   return task
 end
@@ -123,7 +165,23 @@ end
 -- @tparam boolean is_held
 function Group:hold(is_held)
   self.is_held = is_held
-  for _, task in ipairs(live_tasks(self)) do task:hold(is_held) end
+  for _, task in ipairs(live_tasks(self)) do task:hold(is_held or self.is_frozen) end
+end
+
+--- Like Group:hold, for a stall. The tasks continue only if the group is neither held nor frozen.
+-- @param world
+-- @tparam boolean is_frozen
+function Group:freeze(world, is_frozen)
+  if is_frozen then self.frozen_at = world:now() else self:count_pause(self.frozen_at, world:now()) end
+  self.is_frozen = is_frozen
+  self:hold(self.is_held)
+end
+
+--- Takes a pause that ends now off the group's clock (M.clock). Pauses that overlap count once.
+-- @tparam number from
+-- @tparam number now
+function Group:count_pause(from, now)
+  self.paused_ms, self.counted_until = self.paused_ms + now - math.max(from, self.counted_until), now
 end
 
 --- Returns false if a task is inside a coroutine of its own. Its waits do not yield there, so nothing can stop it.

@@ -4,6 +4,9 @@
 --
 -- A gap lies between two responses, between the first request and the first response, or between the last response and
 -- the last moment at which a client still waited for one.
+-- The stalls of a nemesis belong to no gap, because the clients do not run then.
+local scenario_clock = require "kvserver.world.scenario_clock"
+
 local M = {}
 
 local next <const> = next -- the order does not matter, and the `next` of the sandbox is slower
@@ -16,7 +19,8 @@ local function end_finder(history)
   return function(op) return op.returned or op.gave_up or is_running[op] and now or op.called end
 end
 
--- Returns the sorted bounds of the gaps, the number of responses, and the operations in which a client has waited.
+-- Returns the sorted bounds of the gaps, the number of responses, the operations in which a client has waited, and the
+-- set of the bounds at which a part of a stall begins.
 local function bounds_of(history, kind, end_of)
   local bounds <const>, waiting <const>, first, last = {}, {}, math.huge, -math.huge
   for i = 1, #history do
@@ -32,7 +36,16 @@ local function bounds_of(history, kind, end_of)
   table.sort(bounds)
   if first < (bounds[1] or math.huge) then table.insert(bounds, 1, first) end
   if bounds[1] and last > bounds[#bounds] then bounds[#bounds + 1] = last end
-  return bounds, responses, waiting
+  local is_stall <const> = {}
+  local world <const> = bounds[1] and history.cluster and history.cluster.world
+  for _, stop in ipairs(world and scenario_clock.of(world).stops or {}) do
+    for _, at in ipairs { stop.from, stop.to } do
+      if at > bounds[1] and at < bounds[#bounds] then table.insert(bounds, #bounds, at) end
+    end
+    for _, at in ipairs(bounds) do is_stall[at] = is_stall[at] or at >= stop.from and at < stop.to end
+  end
+  if next(is_stall) then table.sort(bounds) end
+  return bounds, responses, waiting, is_stall
 end
 
 -- The operations of a recorded history are in this order already.
@@ -51,7 +64,7 @@ end
 -- @treturn integer the number of responses
 function M.each(history, kind, visit)
   local end_of <const> = end_finder(history)
-  local bounds <const>, responses <const>, ops <const> = bounds_of(history, kind, end_of)
+  local bounds <const>, responses <const>, ops <const>, is_stall <const> = bounds_of(history, kind, end_of)
   sort_by_call(ops)
   local following, waited_until = 1, -math.huge
   for i = 2, #bounds do
@@ -69,7 +82,7 @@ function M.each(history, kind, visit)
       end
       began, waited_until, following = began or op.called, math.max(waited_until, end_of(op)), following + 1
     end
-    visit(from, began or to, pause, to)
+    if not is_stall[from] then visit(from, began or to, pause, to) end
   end
   return responses
 end

@@ -2,7 +2,7 @@
 --
 --     local spots = blind_spots.new()
 --     spots:note_late_write "mailer"
---     for _, line in ipairs(blind_spots.lines(spots:found(kv.now()))) do print(line) end
+--     for _, line in ipairs(blind_spots.lines(spots:found())) do print(line) end
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
 
@@ -15,12 +15,6 @@ local next <const> = next -- the sandbox's version would number the user's objec
 
 local LATE_WRITE <const> = "tasks of %s wrote after it had returned, when the nemesis no longer hits it; "
   .. "join them in the worker"
-local LONG_LEASE <const> = "no pause outlasts the lease of %gs that %s uses; if it is a lock, use a TTL of a few "
-  .. "seconds, or a nemesis that runs and `lasts` longer than the TTL, with more seeds, because each then "
-  .. "has few faults"
-local SHORT_PAUSES <const> = "the longest pause of a worker was %.3f s; give the nemesis "
-  .. "workers = { long_pauses = true } for timeouts of up to about 20 s, or a `lasts` above a longer timeout, with "
-  .. "more seeds; check progress only after nemesis:stop()"
 local REFUSAL <const> = "%s, and nobody has read that result; a result is always true in Lua, so read its `ok`"
 local SPARED <const> = "the nemesis could not kill %s while the error of a task awaited its join; join the task sooner"
 local MODULE <const> = "the variables of the module %s survived a kill of %s; set package.loaded[%q] = nil before "
@@ -29,7 +23,7 @@ local MODULE <const> = "the variables of the module %s survived a kill of %s; se
 --- Creates the empty notes of a cluster.
 -- @treturn table
 function M.new()
-  return setmetatable({ late_writers = {}, spared = {}, pauses = {}, modules = {}, lease_ms = 0, pause_ms = 0 }, Spots)
+  return setmetatable({ late_writers = {}, spared = {}, modules = {} }, Spots)
 end
 
 --- Notes that a task writes under a nemesis, after the function of its worker has returned.
@@ -42,39 +36,6 @@ end
 -- @tparam string name the name of the worker
 function Spots:note_spared(name)
   self.spared[name] = true
-end
-
---- Notes that a nemesis pauses a worker. If its own end cuts the pause short, it may have been too brief for the lease.
--- @tparam string name the name of the worker
--- @tparam number lease_ms its longest lease, or 0
--- @tparam number from since when the nemesis could have paused it under a lease
--- @tparam number now
--- @treturn function ends the pause; takes the time if the nemesis has stopped
-function Spots:begin_pause(name, lease_ms, from, now)
-  local pause <const> = { lease_ms = lease_ms, from = from, began = now }
-  self.pauses[name] = pause
-  return function(stopped_at)
-    if self.pauses[name] == pause then self.pauses[name] = nil end
-    if stopped_at and stopped_at - from < lease_ms then self:note_long_lease(name, lease_ms) end
-  end
-end
-
---- Notes that the scenario leaves the length of the pauses to a nemesis, whose defaults may outlast no timeout.
-function Spots:note_default_pauses()
-  self.has_default_pauses = true
-end
-
---- Notes a lease that is longer than all pauses of the nemesis.
--- @tparam string name the name of the worker
--- @tparam number ms
-function Spots:note_long_lease(name, ms)
-  if ms > self.lease_ms then self.lease_ms, self.holder = ms, name end
-end
-
---- Notes the length of a pause. The scenario can pause a worker for longer than its nemesis does.
--- @tparam number ms
-function Spots:note_pause(ms)
-  self.pause_ms = math.max(self.pause_ms, ms)
 end
 
 --- Notes that a worker loads a module from a file.
@@ -123,22 +84,13 @@ local function has_variables(module)
 end
 
 --- Returns the blind spots.
--- @tparam number now the end of the run
 -- @tparam[opt] string refusal the result of `unread_refusal` in kvserver.scenario.verbs.results
 -- @treturn {[string]=string,...} the sentences, by an id that is the same for each seed
-function Spots:found(now, refusal)
-  local longest_ms = self.pause_ms
-  for _, name in ipairs(values.sorted_keys(self.pauses)) do
-    local pause <const> = self.pauses[name]
-    longest_ms = math.max(longest_ms, now - pause.began)
-    if now - pause.from < pause.lease_ms then self:note_long_lease(name, pause.lease_ms) end
-  end
+function Spots:found(refusal)
   local found <const> = {}
   local function add(id, text, ...) found[texts.terminal(id)] = texts.terminal(text:format(...)) end
   for name in next, self.late_writers do add("tasks " .. name, LATE_WRITE, name) end
   for name in next, self.spared do add("error " .. name, SPARED, name) end
-  if self.lease_ms > self.pause_ms then add("lease", LONG_LEASE, self.lease_ms / 1000, self.holder) end
-  if self.has_default_pauses then add("pauses", SHORT_PAUSES, longest_ms / 1000) end
   if refusal then add("refusal", REFUSAL, refusal) end
   for name, module in next, self.modules do
     local kept <const> = module.has_survived and not module.is_reloaded and package.loaded[name]
@@ -147,21 +99,13 @@ function Spots:found(now, refusal)
   return found
 end
 
-local function pause_of(text)
-  return tonumber(text:match "[%d.]+")
-end
-
 --- Adds the blind spots of one seed to those of others. The result does not depend on the order of the seeds.
 -- @tparam table all
 -- @tparam ?table found a result of Spots:found
 function M.merge(all, found)
   for id, text in next, found or {} do
     local known <const> = all[id] or text
-    if id == "pauses" then
-      all[id] = pause_of(text) > pause_of(known) and text or known
-    else
-      all[id] = text < known and text or known
-    end
+    all[id] = text < known and text or known
   end
 end
 

@@ -2,10 +2,12 @@
 -- which chooses the requests that a fault hits. kvserver.scenario.program.fault_kinds has what each kind does.
 --
 -- A sender is a program or a client, with the fields of M.sender. It can also have the methods `pause` and `resume`.
+-- That of c:connect has `is_of_connect`.
 -- A request has these fields:
 --
 --   sender, number    who sends the request, and how many requests that sender has sent with this one
 --   author            its sender's name in the output, if it has one of its own: the name of a worker
+--   sent_by           the name of the worker that sends it, if any
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
 --   node              the id of the node
 --   method, target    as in HTTP
@@ -22,6 +24,7 @@
 --
 -- A fault has the options of c:fault. A nemesis also sets `spares` (tells which requests do not match), `on_hit` (gets
 -- the line of the output) and `has_ended` (ends a silence, and drops a late request).
+local groups = require "kvserver.world.group"
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
@@ -325,13 +328,14 @@ function M.interceptor(client, op, attempt, timeout_ms, worker)
   local author <const> = worker or sender
   author.requests_count = author.requests_count + 1
   if op.ttl_ms and (op.op == "lease" or op.if_none_match) then sender.leases[op.ttl_ms] = op.ttl_ms end
+  local group <const> = faults and not client.is_of_check and groups.current(client.world)
   return faults and function(method, target, deliver)
     local end_ms <const> = faults.world:now() + timeout_ms
     local request <const> = {
       sender = sender, author = author.name, number = author.requests_count, node = attempt.node, method = method,
       target = target:match "^[^?]*", -- the query has only options that the scenario did not write
       meaning = { writes = not op.is_read, stale = op.read == "stale", waits = op.op == "watch" },
-      takes_lock = op.ttl_ms ~= nil and op.if_none_match ~= nil,
+      takes_lock = op.ttl_ms ~= nil and op.if_none_match ~= nil, sent_by = group and group.name,
       operations = op.operations or {}, deliver = deliver, is_vital = client.is_for_commands or client.is_of_check,
       await_timeout = function() faults.world:sleep(timeout_ms) end,
       has_given_up = function() return faults.world:now() >= end_ms end,

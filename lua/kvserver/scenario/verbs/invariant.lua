@@ -133,6 +133,7 @@ function Invariant:check()
     if why then
       why.failed = ("%s\nlog index %d: %s%s\nkeys: %s"):format(why.failed, event.index, write_text(event),
         author_text(self.cluster, event), state_text(self.keys, event))
+      why.kind = "proven"
       if self.misuse then why.failed = ("%s\n%s: %s"):format(why.failed, self.name, self.misuse) end
       return why
     end

@@ -20,7 +20,7 @@ local M = {}
 local Worker = {}
 Worker.__index = Worker
 
-local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker" }
+local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker", stalled = "stall_worker" }
 local JOIN_POLL_MS <const> = 10
 local JOIN_MS <const> = 60000 -- stands for half of the timeout in a kv.cluster, which has none
 local NESTED <const> = "%s could not be %s while it waited inside its own coroutine or callback; use kv.spawn instead"
@@ -33,13 +33,14 @@ local shared_of <const> = setmetatable({}, { __mode = "k" }) -- not in the clust
 function M.of(cluster)
   shared_of[cluster] = shared_of[cluster] or {
     list = {}, steps_count = 0, scout_hits_count = 0,
-    first_lease_at = {}, -- a TTL -> when a worker first had such a lease
+    lease_ttls = {}, -- the set of the TTLs of the leases that any worker has taken
+    stalls = {}, -- the faults of nemesis/stall.lua that have begun and not ended; it is the turn of the first
     has_scouted_holder = false, -- a scout has hit a worker that had a lease
     points = {}, -- a point is listed in order, and by its name
     traps = {}, -- functions that get each step of a worker: its point, whether this is new, and a function that
                 -- returns its position as text
     joins = {}, -- a waiting w:join -> when it began
-    nemeses = {}, -- a running nemesis with the kind `workers` -> the limits of its pauses (nemesis/clients.lua)
+    nemeses = {}, -- the set of the running nemeses with the kind `workers`
     spots = blind_spots.new(),
   }
   return shared_of[cluster]
@@ -61,7 +62,7 @@ end
 local function must_finish(self)
   local deadline <const> = self.run.deadline
   for _, since in next, self.all.joins do
-    if self.world:now() >= (deadline and (deadline + self.run.overtime_ms) / 2 or since + JOIN_MS) then
+    if self.run:now() >= (deadline and (deadline + self.run.overtime_ms) / 2 or since + JOIN_MS) then
       self.cluster:log_once "the nemesis stops hitting the workers, so that they can finish in time"
       return true
     end
@@ -74,7 +75,7 @@ end
 -- @tparam string how "killed" or "paused"
 -- @treturn boolean
 function M.can_hit(self, how)
-  if self:state() ~= "up" or self.group.is_held then return false end
+  if self:state() ~= "up" or self.group.is_held or self.group.is_frozen then return false end
   -- After a kill, nobody could tell whether the worker would have handled the error.
   if how == "killed" and self.group:has_pending_error() then
     self.all.spots:note_spared(self.name)
@@ -94,31 +95,13 @@ local function point_of(points, trace, request)
   return points[name], true
 end
 
--- Returns whether a nemesis pauses workers, but none does so for long enough to let this lease of a worker expire.
-local function outlasts_pauses(self, lease_ms)
-  local is_awaited, has_pauses = false, false
-  for _, ms in next, self.leases do is_awaited = is_awaited or ms == lease_ms end
-  for _, limits in next, self.all.nemeses do
-    if limits.pause_ms then
-      if lease_ms < limits.pause_ms or is_awaited and lease_ms <= limits.lease_ms then return false end
-      has_pauses = true
-    end
+local function note_request(self, request)
+  if next(request.sender.leases) then self.leases = request.sender.leases end
+  for _, ms in next, request.leases do self.lease_ttls[ms], self.all.lease_ttls[ms] = true, true end
+  local begins_write <const> = request.writes and not request.status
+  if begins_write and next(self.all.nemeses) and self:state() == "done" then
+    self.all.spots:note_late_write(self.name)
   end
-  return has_pauses
-end
-
-local function note_blind_spots(self, request)
-  for _, ms in next, request and request.leases or {} do
-    self.used_leases[ms], self.longest_lease_ms = true, math.max(self.longest_lease_ms, ms)
-    self.all.first_lease_at[ms] = self.all.first_lease_at[ms] or self.world:now()
-  end
-  if not next(self.all.nemeses) then return end
-  for ms in next, self.used_leases do
-    if outlasts_pauses(self, ms) then self.all.spots:note_long_lease(self.name, ms) end
-    self.used_leases[ms] = nil
-  end
-  local begins_write <const> = request and request.writes and not request.status
-  if begins_write and self:state() == "done" then self.all.spots:note_late_write(self.name) end
 end
 
 local function on_step(self, request)
@@ -131,18 +114,16 @@ local function on_step(self, request)
   end
   local trace <const> = mistake.trace()
   if not trace[1] and trace.thread ~= self.task.thread then return end -- such as the renewal of a lock
-  if request and next(request.sender.leases) then self.leases = request.sender.leases end
+  if request then note_request(self, request) end
   local point <const>, is_new <const> = point_of(self.all.points, trace, request)
   point.worker, self.all.steps_count = self, self.all.steps_count + 1
-  note_blind_spots(self, request)
   local function locate() return position_of(trace, request) end
   for _, trap in ipairs(self.all.traps) do trap(point, is_new, locate) end
 end
 
 local function launch(self)
   if self.is_down then self.all.spots:note_restart(self) end
-  self.is_down, self.leases, self.longest_lease_ms = false, {}, 0
-  self.used_leases = {} -- the set of the TTLs that are not yet compared with the pauses of a nemesis
+  self.is_down, self.leases = false, {}
   self.task = self.run:start_in(self.group, self.f, self.f)
 end
 
@@ -159,6 +140,7 @@ function M.new(cluster, name, f)
   cluster:need "kvserver"
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, run = cluster.run, all = M.of(cluster), name = name, f = f,
+    lease_ttls = {}, -- the set of the TTLs of the leases that it has taken
   }, Worker)
   self.group = groups.new(function(request) on_step(self, request) end,
     function(module, path) self.all.spots:note_module(self, module, path) end)
@@ -187,7 +169,7 @@ end
 
 --- Kills or pauses a worker.
 -- @tparam table self the worker
--- @tparam string how "killed" or "paused"
+-- @tparam string how "killed", "paused" or "stalled", which is a pause
 -- @tparam[opt] string position such as " at mine.lua:4" (default: the line in which its function waits)
 -- @treturn string the line of the output
 function M.hit(self, how, position)
@@ -199,7 +181,7 @@ function M.hit(self, how, position)
   local text <const> = ("%s is %s%s"):format(self.name, how, position or "")
   self.cluster.log("%s", text)
   self.world:note("request_fault", { fault = FAULTS[how], client = self.name, text = how .. (position or "") })
-  self.is_paused, self.hit_ms, self.cluster.has_had_fault = how == "paused", self.world:now(), true
+  self.is_paused, self.hit_ms, self.cluster.has_had_fault = how ~= "killed", self.world:now(), true
   if self.is_paused then
     if is_caller then self.world:sleep(0) end
     return text
@@ -255,8 +237,8 @@ end
 function Worker:resume()
   if not self.is_paused then return end
   self.cluster.log("%s resumes", self.name)
-  self.is_paused, self.group.paused_ms = false, self.group.paused_ms + self.world:now() - self.hit_ms
-  self.all.spots:note_pause(self.world:now() - self.hit_ms)
+  self.is_paused = false
+  self.group:count_pause(self.hit_ms, self.world:now())
   self.group:hold(false)
 end
 
@@ -267,9 +249,9 @@ function Worker:join()
   if self.task.thread == coroutine.running() then mistake.raise "w:join: a worker cannot wait for itself" end
   local joins <const> = self.all.joins
   local wait <close> = setmetatable({}, { __close = function(ended) joins[ended] = nil end })
-  joins[wait] = self.world:now()
+  joins[wait] = self.run:now()
   while self:state() ~= "done" do
-    if self.is_down then self.world:sleep(JOIN_POLL_MS) else self.task:join() end
+    if self.is_down then groups.sleep(self.world, JOIN_POLL_MS) else self.task:join() end
   end
   return self.task:join()
 end

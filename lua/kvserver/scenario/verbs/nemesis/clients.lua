@@ -6,9 +6,10 @@
 --
 -- A loop uses up these faults at once, so none would be left for the code that runs only once after it. Each fault
 -- therefore comes with a *scout*: a second fault that only hits a point at its first visit, and usually hits nothing.
+local excuses = require "kvserver.scenario.verbs.nemesis.excuses"
 local request_faults = require "kvserver.scenario.verbs.fault"
+local scenario_clock = require "kvserver.world.scenario_clock"
 local shared = require "kvserver.scenario.verbs.nemesis.shared"
-local values = require "kvserver.base.values"
 local workers = require "kvserver.scenario.verbs.worker"
 
 local M = {}
@@ -33,6 +34,9 @@ M.KINDS = {
   workers = { "kill_worker", "pause_worker" }, requests = { "lose_request", "lose_response", "late", "cut_off" },
 }
 
+--- Precedes the name of a request fault that the scenario has not asked for.
+M.IMPLIED = "implied_"
+
 --- The faults by name (see kvserver.scenario.verbs.nemesis).
 M.faults = {}
 
@@ -43,16 +47,27 @@ local function remove(list, item)
 end
 
 local function wait_for_hit(self, patience)
-  shared.wait(self, (patience or PATIENCE) * self.every_ms)
+  shared.wait(self, (patience or PATIENCE) * self.every_ms, scenario_clock.of(self.cluster.world))
 end
 
 -- ---- workers ----
+
+-- A stall needs the other workers to take over, so they are spared meanwhile. It also needs a holder, and a killed one
+-- would block its long lease for the rest of the run.
+local function can_hit(worker, how)
+  local all <const> = worker.all
+  if scenario_clock.of(worker.world).stopped_at then return false end
+  for ms in next, how == "killed" and all.stalls[1] and all.stalls[1].needs_holder and all.lease_ttls or {} do
+    if ms > LEASE_MS_MAX then return false end
+  end
+  return workers.can_hit(worker, how)
+end
 
 -- Returns `preferred` if this worker is up, or else any worker that is up.
 local function draw_worker(self, how, preferred)
   local list <const> = {}
   for _, worker in ipairs(workers.of(self.cluster).list) do
-    if workers.can_hit(worker, how) then
+    if can_hit(worker, how) then
       if worker == preferred then return worker end
       list[#list + 1] = worker
     end
@@ -85,7 +100,7 @@ local function catch(self, how, aim)
   local caught, position, life
   local function trap(point, is_new, locate)
     if self.is_scout and not is_new then return end -- many scouts wait at a time, so this must be fast
-    if not workers.can_hit(point.worker, how) then return end
+    if not can_hit(point.worker, how) then return end
     if self.is_scout and not needs_scout(self, point.worker) then return end
     local is_chosen
     if steps then
@@ -161,14 +176,10 @@ function M.faults.pause_worker(self, options)
   for _, ms in next, worker.leases do
     if ms <= LEASE_MS_MAX then lease_ms = math.max(lease_ms, ms) end
   end
-  local all <const> = workers.of(self.cluster)
-  local from <const> = math.max(self.from, all.first_lease_at[worker.longest_lease_ms] or 0)
-  local end_pause <const> = all.spots:begin_pause(worker.name, worker.longest_lease_ms, from, worker.hit_ms)
   local awaits_lease <const> = not options.lasts and not missed
   if options.long_pauses then run:stop_timeout_for(self.lasts_ms + (awaits_lease and lease_ms or 0)) end
   if awaits_lease then shared.wait(self, lease_ms) end
   return function()
-    end_pause(self.stopped and self.cluster.world:now() or nil)
     if options.long_pauses then run:resume_timeout() end
     worker:resume()
   end
@@ -184,20 +195,16 @@ function M.draw_long_pause(lasts_ms, random)
   return math.max(lasts_ms, math.floor(LONG_PAUSE_MS_MIN * (LONG_PAUSE_MS_MAX / LONG_PAUSE_MS_MIN) ^ random()))
 end
 
---- Returns how long the pauses of a nemesis can be.
--- @tparam table options those of its kind `workers`
--- @tparam number lasts_ms_max the longest `lasts` of a fault
--- @treturn table `pause_ms` (nil without pauses), and `lease_ms`: the longest lease for which a pause is prolonged
-function M.pause_limits(options, lasts_ms_max)
-  if options.kinds and not values.has(options.kinds, "pause") then return {} end
-  local pause_ms <const> = math.max(lasts_ms_max, options.long_pauses and LONG_PAUSE_MS_MAX or 0)
-  return { pause_ms = pause_ms, lease_ms = options.lasts and 0 or LEASE_MS_MAX }
-end
-
 -- ---- requests ----
 
+-- Returns whether the other faults of a nemesis can do this to a request. A fault of a node can only lose a response.
+local function is_implied_for(self, kind, request)
+  if request.sent_by and self.spec.workers then return true end
+  return kind == "lose_response" and self.has_node_faults and request.sender.is_of_connect
+end
+
 -- Most faults wait for a write, because a client can simply repeat a read.
-local function hit_request(self, kind)
+local function hit_request(self, kind, is_implied)
   local list <const> = request_faults.of(self.cluster).list
   local fault <const> = {
     kind = kind, seen = 0, times = 1, count = self.random(1 << self.random(0, 3)), lasts = self.lasts_ms .. "ms",
@@ -206,10 +213,12 @@ local function hit_request(self, kind)
   fault.after = self.random(self.random(3))
   function fault.spares(request)
     if kind == "cut_off" and request.is_vital then return true end
+    if is_implied and not is_implied_for(self, kind, request) then return true end
     return needs_write and not request.meaning.writes
   end
   function fault.on_hit(text)
     self.describe("%s", text)
+    if is_implied then excuses.of(self.cluster):note_lost_request() end
     if not fault.is_stopped then shared.wake(self) end
   end
   for _, older in ipairs(list) do -- waiting faults would pile up, and then hit all retries of one request
@@ -227,6 +236,7 @@ end
 
 for _, kind in ipairs(M.KINDS.requests) do
   M.faults[kind] = function(self) return hit_request(self, kind) end
+  M.faults[M.IMPLIED .. kind] = function(self) return hit_request(self, kind, true) end
 end
 
 return M

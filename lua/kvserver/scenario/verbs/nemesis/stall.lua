@@ -1,0 +1,197 @@
+--- The faults that keep a worker away for longer than its leases and timeouts, however long the scenario runs.
+--
+--   stall_worker     The worker stops just before a write. All workers are frozen until its lease has expired, so
+--                    nobody polls, and the time costs little. Then the others get a head start, and at last the worker
+--                    sends its write. Each place that writes is stalled at most once in a run.
+--   abandon_worker   The worker is killed, and restarts only after its lease has expired. The others keep running.
+--
+-- The scenario's own clock stands still meanwhile (kvserver.world.scenario_clock). These faults take turns, in the
+-- order of their starts. kvserver.scenario.verbs.nemesis.excuses decides whether a later failure counts.
+local excuses = require "kvserver.scenario.verbs.nemesis.excuses"
+local groups = require "kvserver.world.group"
+local scenario_clock = require "kvserver.world.scenario_clock"
+local shared = require "kvserver.scenario.verbs.nemesis.shared"
+local texts = require "kvserver.base.texts"
+local workers = require "kvserver.scenario.verbs.worker"
+
+local M = {}
+
+local next <const> = next -- the order does not matter, and the `next` of the sandbox is slower
+
+local TIMEOUTS_MS <const> = 60000      -- a stall outlasts this time if workers read the clock
+local SHORT_TTL_MS <const> = 60000     -- the longest TTL of a heartbeat, and the longest for which a worker stays down
+local RECORD_TTL_MS <const> = 300000   -- see `is_lease`
+local TTL_MS_MAX <const> = 10800000    -- a longer lease counts as permanent; an idle hour takes seconds to simulate
+local TOTAL_MS <const> = 1200000       -- no stall begins once the earlier ones have taken this long
+local REST_OF_RUN_MS <const> = 120000  -- for which data must outlive a stall
+local MARGIN_MS <const> = 1000         -- until an expiry is committed
+local STEP_MS <const> = 1000           -- a stall looks for a new leader at this interval
+local ELECTIONS_MS_MAX <const> = 10000 -- for which elections prolong a stall, because they may never end
+local TICKET <const> = "#queue/"       -- in the key of a waiter for a fair lock (kvserver.client.ticket)
+local PATIENCE_MS <const> = 3600000
+local SKIP_ODDS <const> = 3            -- a stall lets one write in this many pass, to reach the later rounds of a loop
+
+--- The faults by name (see kvserver.scenario.verbs.nemesis).
+M.faults = {}
+
+-- ---- the length ----
+
+-- Returns the last write of each key, if it has given the key a TTL or a lease.
+local function find_expiring(history)
+  local last <const> = {}
+  for _, op in ipairs(history) do
+    local has_effect <const> = op.outcome ~= "fail" and op.saw ~= false and not op.skipped
+    if op.key and op.kind ~= "get" and op.kind ~= "add" and has_effect then last[op.key] = op.expires and op or nil end
+  end
+  return last
+end
+
+-- Returns whether a write with a TTL or a lease makes a worker the holder of its key. Otherwise the key is data.
+local function is_lease(cluster, write)
+  if not write.sent_by then return false end
+  if not write.ttl_ms or write.key:find(TICKET, 1, true) then return true end
+  local is_conditional <const> = workers.of(cluster).lease_ttls[write.ttl_ms]
+  for _, op in ipairs(cluster.history) do
+    if write.ttl_ms > RECORD_TTL_MS then -- beside lasting data, it is a record of this write, as an idempotency key is
+      local is_lasting <const> = op.kind == "add" or op.kind == "put" and not op.expires
+      if write.batch and op.batch == write.batch and is_lasting then return false end
+    elseif is_conditional or op == write then
+      break
+    elseif write.ttl_ms <= SHORT_TTL_MS and op.key == write.key and op.sent_by == write.sent_by then
+      return true -- a heartbeat
+    end
+  end
+  return is_conditional
+end
+
+-- The TTL of data tells how long its author expects the run to take, so a stall must not use it up.
+local function would_expire(data, now, ms)
+  for _, op in next, data do
+    if not op.ttl_ms then return true end
+    local end_ms <const> = op.called + op.ttl_ms
+    if end_ms > now and end_ms < now + ms + REST_OF_RUN_MS then return true end
+  end
+  return false
+end
+
+-- Returns the longest lease or timeout of a worker that a stall can outlast, or nil.
+local function length_of(cluster, worker, how)
+  local ttls <const>, data <const> = {}, {}
+  for _, write in next, find_expiring(cluster.history) do
+    if not is_lease(cluster, write) then
+      table.insert(data, write)
+    elseif write.sent_by == worker.name and not write.key:find(TICKET, 1, true) then
+      for ms in next, write.ttl_ms and { [write.ttl_ms] = true } or worker.lease_ttls do ttls[ms] = true end
+    end
+  end
+  if how == "stalled" and groups.is_timed(cluster.world) then ttls[TIMEOUTS_MS] = true end
+  local longest = 0
+  for ms in next, ttls do
+    local is_allowed <const> = ms <= (how == "stalled" and TTL_MS_MAX or SHORT_TTL_MS)
+    if is_allowed and not would_expire(data, cluster.world:now(), ms) then longest = math.max(longest, ms) end
+  end
+  return longest > 0 and longest + MARGIN_MS or nil
+end
+
+-- ---- the faults ----
+
+local function remove(list, item)
+  for i, other in ipairs(list) do
+    if other == item then return table.remove(list, i) end
+  end
+end
+
+-- Waits for the turn of this fault, and holds a worker at a suitable step. Returns the worker, its position and the
+-- length of the stall; or nil if there is none.
+local function catch(self, how)
+  local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
+  local caught, position, life, ms
+  local function trap(point, _, locate)
+    if caught or all.stalls[1] ~= self or point.is_stalled or clock.stopped_ms >= TOTAL_MS then return end
+    if point.role == "other" or point.role == "written" and how == "stalled" then return end
+    -- A search through the history at each write would be slow, so a point without a lease is tried ever more rarely.
+    point.tries = (point.tries or 0) + 1
+    if self.random(SKIP_ODDS) == 1 or self.random(point.tries) > SKIP_ODDS then return end
+    ms = length_of(self.cluster, point.worker, how)
+    if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
+    point.is_stalled, caught, position, life = true, point.worker, locate(), point.worker.task
+    caught.group:hold(true)
+    shared.wake(self)
+  end
+  table.insert(all.traps, trap)
+  shared.wait(self, PATIENCE_MS, clock)
+  remove(all.traps, trap)
+  if not caught or life.is_killed then return nil end
+  return caught, position, ms
+end
+
+-- Lets `ms` pass under a leader, because TTLs stand still during an election. `on_step` gets the end of each wait.
+local function await_expiry(self, ms, on_step)
+  local world <const> = self.cluster.world
+  local term, left_ms, lost_ms = select(2, world:leader()), ms, 0
+  while left_ms > 0 and not self.stopped do
+    local step_ms <const> = math.min(left_ms, STEP_MS)
+    if on_step then on_step(world:now() + step_ms) end
+    shared.wait(self, step_ms)
+    local leader <const>, new_term <const> = world:leader()
+    if leader and new_term == term or lost_ms >= ELECTIONS_MS_MAX then
+      left_ms = left_ms - step_ms
+    else
+      term, left_ms, lost_ms = new_term, left_ms + STEP_MS, lost_ms + STEP_MS
+    end
+  end
+end
+
+local function freeze_others(self, ms)
+  local world <const>, frozen <const> = self.cluster.world, {}
+  local notes <const> = excuses.of(self.cluster)
+  for _, other in ipairs(workers.of(self.cluster).list) do
+    if other.group:can_stop() then
+      table.insert(frozen, other)
+      other.group:freeze(world, true)
+    end
+  end
+  self.cluster.log("no worker runs for %s", texts.duration(ms))
+  await_expiry(self, ms, function(until_ms) notes.frozen_until = until_ms end)
+  notes.frozen_until = 0
+  for _, other in ipairs(frozen) do other.group:freeze(world, false) end
+end
+
+local function stall(self, how)
+  local cluster <const>, queue <const> = self.cluster, workers.of(self.cluster).stalls
+  table.insert(queue, self)
+  local _ <close> = setmetatable({}, { __close = function() remove(queue, self) end })
+  local worker <const>, position <const>, ms <const> = catch(self, how)
+  if not worker then return end
+  local record <const> = {
+    worker = worker.name, how = how, ms = ms, from = cluster.world:now(), to = math.huge,
+    owner = cluster.run:current_owner(),
+  }
+  table.insert(excuses.of(cluster).stalls, record)
+  local _ <close> = scenario_clock.stop(cluster.world)
+  self.describe("%s", workers.hit(worker, how == "down" and "killed" or how, position))
+  if how == "down" then
+    cluster.log("%s stays down for %s", worker.name, texts.duration(ms))
+    await_expiry(self, ms)
+  else
+    freeze_others(self, ms)
+  end
+  shared.wait(self, self.lasts_ms)
+  record.to = cluster.world:now()
+  workers.recover(worker)
+end
+
+--- Stalls a worker before a write. `lasts` is the head start of the others.
+-- @tparam table self
+function M.faults.stall_worker(self)
+  self.needs_holder = true
+  stall(self, "stalled")
+end
+
+--- Kills a worker before or after a write. `lasts` is the time from the expiry of its lease to its restart.
+-- @tparam table self
+function M.faults.abandon_worker(self)
+  stall(self, "down")
+end
+
+return M
