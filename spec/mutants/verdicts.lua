@@ -176,7 +176,7 @@ add("verb-without-signature", "a verb takes any misspelt option",
 
 add("server-error-above-503", "an asserted 503 of c:connect passes",
   "scenario/own_lua", "leaves the scenario undecided if it is asserted and not read",
-  SCENARIO .. "verbs/results.lua", "SERVER_ERROR <const> = 500", "SERVER_ERROR <const> = 504")
+  SCENARIO .. "verbs/results.lua", "if status >= CLIENT_ERROR then", "if status > 503 then")
 
 add("poll-not-excused", "a server error in an early attempt of kv.eventually leaves the run undecided",
   "scenario/own_lua", "does not count in an attempt of kv.eventually that has not held",
