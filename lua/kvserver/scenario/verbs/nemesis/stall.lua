@@ -29,7 +29,7 @@ local STEP_MS <const> = 1000           -- a stall looks for a new leader at this
 local ELECTIONS_MS_MAX <const> = 10000 -- for which elections prolong a stall, because they may never end
 local TICKET <const> = "#queue/"       -- in the key of a waiter for a fair lock (kvserver.client.ticket)
 local PATIENCE_MS <const> = 3600000
-local SKIP_ODDS <const> = 3            -- a stall lets one write in this many pass, to reach the later rounds of a loop
+local TRIES <const> = 4                -- after this many visits without a lease, a point is examined ever more rarely
 
 --- The faults by name (see kvserver.scenario.verbs.nemesis).
 M.faults = {}
@@ -105,15 +105,17 @@ end
 -- length of the stall; or nil if there is none.
 local function catch(self, how)
   local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
-  local caught, position, life, ms
+  local caught, position, life, ms, steps
   local function trap(point, _, locate)
     if caught or all.stalls[1] ~= self or point.is_stalled or clock.stopped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
-    -- A search through the history at each write would be slow, so a point without a lease is tried ever more rarely.
-    point.tries = (point.tries or 0) + 1
-    if self.random(SKIP_ODDS) == 1 or self.random(point.tries) > SKIP_ODDS then return end
+    if point.misses_count and self.random(point.misses_count) > TRIES then return end -- the history can be long
     ms = length_of(self.cluster, point.worker, how)
+    if not ms then point.misses_count = (point.misses_count or 0) + 1 end
     if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
+    -- The others can finish all work during the first stall, so that one must also reach the later writes.
+    steps = (steps or self.random(clock.stopped_ms == 0 and 1 << self.random(3) or self.random(2))) - 1
+    if steps > 0 then return end
     point.is_stalled, caught, position, life = true, point.worker, locate(), point.worker.task
     caught.group:hold(true)
     shared.wake(self)
