@@ -90,18 +90,23 @@ local function describe(stall)
   return ("%s was %s for %s"):format(texts.terminal(stall.worker), stall.how, texts.duration(stall.ms))
 end
 
---- Judges a failure at the current time.
+--- Returns a line for the message of a failure, which names the last stall; nil if there was none.
+-- @treturn ?string
+function Excuses:remark()
+  local last <const> = self.stalls[#self.stalls]
+  return last and describe(last) .. ", in which leases and timeouts can expire; "
+    .. "workers = { long_pauses = false } turns these stalls off"
+end
+
+--- Returns why a failure at the current time is excused, or nil.
 -- @param why the error
 -- @tparam ?table trace where it was raised (mistake.trace)
--- @treturn ?string why the failure is excused
--- @treturn ?string otherwise, a line for its message that names the last stall, if there was one
-function Excuses:judge(why, trace)
+-- @treturn ?string
+function Excuses:find(why, trace)
   local world <const>, last <const> = self.cluster.world, self.stalls[#self.stalls]
   if not last and not self.has_lost_request then return nil end
   local details <const>, now <const> = type(why) == "table" and why or {}, world:now()
-  local remark <const> = last and describe(last) .. ", in which leases and timeouts can expire; "
-    .. "workers = { long_pauses = false } turns these stalls off"
-  if details.kind == "proven" or details.rule and details.rule ~= "timeout" then return nil, remark end
+  if details.kind == "proven" or details.rule and details.rule ~= "timeout" then return nil end
   if self.unanswered_at == now then return "a client has given up after a fault that the nemesis adds by default" end
   if not last then return nil end
   trace = trace or world.tasks.failure and (world.tasks.trace or {}) -- the code around a kv.cluster has no trace
@@ -110,7 +115,7 @@ function Excuses:judge(why, trace)
     return describe(last) .. ", and a deadline has passed"
   end
   for _, stall in ipairs(self.stalls) do
-    if is_taken_over(self.cluster.history, stall, groups.is_timed(world)) then return nil, remark end
+    if is_taken_over(self.cluster.history, stall, groups.is_timed(world)) then return nil end
   end
   return describe(last) .. ", and no other worker has taken over"
 end
