@@ -62,7 +62,9 @@ end
 
 -- Runs one file of a row. Returns its results, or nil and why it has none; and the command.
 local function run_file(row, path, options)
-  local args <const> = { process.self(), "--script", path, "--server", DESCRIPTION, "--seed", tostring(options.seed) }
+  local args <const> = {
+    process.self(), "--script", path, "--server", DESCRIPTION, "--seed", tostring(options.seed), "--no-strict",
+  }
   if row.only then args[#args + 1], args[#args + 2] = "--only", row.only end
   if options.slack then args[#args + 1], args[#args + 2] = "--slack", options.slack end
   local words <const> = { switches.VARIABLE .. "=" .. row.switches }
