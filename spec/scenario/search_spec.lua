@@ -18,13 +18,24 @@ local function costly(new_share) share = new_share end
 local outcome_of = searches.outcome_of
 function searches.outcome_of(result)
   local outcome = outcome_of(result)
-  outcome.work = 5000 * share
+  outcome.work = 4500 * share
   return outcome
 end
 local function by_chance(why) require("kvserver.scenario.run.execution").undecided(why, true) end
 local command_line = require "kvserver.scenario.run.command_line"
 if not command_line.has_seed then command_line.seed = 1 end
 ]]
+
+-- A stall lets the lease expire, but no other worker takes over.
+local HOLDER <const> = [[
+  local c = kv.cluster { nodes = 1 }
+  c:start()
+  c:nemesis { workers = { kinds = { "pause" } } }
+  c:worker("w", function()
+    c.kv.txn({ { key = "hold", exists = false } }, { { put = "hold", value = "w", ttl = "40s" } })
+    for i = 1, 10 do c.kv.put("n", tostring(i)) end
+  end):join()
+  assert(c.kv.get "hold")]]
 
 local function run(dir, args, how)
   return process.run {
@@ -124,6 +135,15 @@ describe("a plain run of a scenario", function()
     assert.matches("^second: note: no further seeds were tried, [^\n]*unprepared\n$", done.stderr)
   end)
 
+  it("runs one seed after the other if a failure of parallel seeds does not repeat alone #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", source [[faults(c)
+      if kv.seed() == 2 and not io.open "seen" then io.open("seen", "w"):close() error "disturbed" end]])
+    assert.matches("\nPASS: s, seeds 1 to 5, ", run(dir, { "--script", "s.lua", "--jobs", "2" }).stdout)
+    os.remove(dir.path .. "/seen")
+    assert.matches("disturbed.*did not fail again", run(dir, { "--script", "s.lua", "--jobs", "1" }).stdout)
+  end)
+
   it("shrinks its failure to a file that fails, and says nothing if no fault can go #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", source 'costly(0.01) faults(c) assert(not c.counts.kill, "killed")')
@@ -150,6 +170,12 @@ describe("a plain script with kv.cluster", function()
     assert.matches("s.lua:%d+: word\n.*\n  run again: kvserver %-%-script s.lua word %-%-seed 3\n$", done.stderr)
     done = run_script ""
     assert.same({ 0, "hello\n", "s.lua: passed with seeds 1 to 5\n" }, { done.code, done.stdout, done.stderr })
+  end)
+
+  it("discards a seed whose error a stall excuses #long", function()
+    local done <const> = run_script(HOLDER)
+    assert.equal(0, done.code, done.stderr)
+    assert.matches("discarded: .* w was stalled", done.stderr)
   end)
 
   it("runs once if the cluster has a seed of its own #long", function()
@@ -212,6 +238,16 @@ describe("a plain run under busted", function()
     assert.matches("late\n.*%-%-seed=13 ", messages[lines[3]])
     assert.matches("late\n.*%-%-seed=4 ", messages[lines[4]])
     assert.equal(0, select(3, busted(dir, nil, "--seed=2", "my_spec.lua")).code)
+  end)
+
+  it("discards a seed whose failure a stall excuses; with --seed, this seed is undecided #long", function()
+    local dir <close> = directory.new()
+    dir:write("my_spec.lua", HEAD .. ('it("holds", function() %s end)'):format(HOLDER))
+    local lines, _, done = busted(dir, nil, "my_spec.lua")
+    assert.same({ "successes holds" }, lines)
+    local seed <const> = assert(done.stderr:match "\nholds: discarded: %d+ seeds; seed (%d+): w was stalled")
+    assert.matches("undecided: w was stalled", select(3, busted(dir, nil, "--seed=" .. seed, "my_spec.lua")).stdout)
+    assert.same({ "pendings holds" }, (busted(dir, { strict = "0" }, "--seed=" .. seed, "my_spec.lua")))
   end)
 
   it("replaces seeds that prove nothing, and is undecided if all are like that #long", function()

@@ -13,6 +13,9 @@ local uv = require "luv"
 
 local M = {}
 
+--- The variable of the environment that marks a child of kvserver.scenario.run.script_search.
+M.SEARCH_VARIABLE = "KVSERVER_SEARCHED_SCRIPT"
+
 local SEED_MAX <const> = 1 << 31
 
 --- The seed of the script: that of --seed, or a random one. nil if no script runs.

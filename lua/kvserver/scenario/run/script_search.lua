@@ -4,14 +4,16 @@ local arguments = require "kvserver.base.arguments"
 local command_line = require "kvserver.scenario.run.command_line"
 local diagnostics = require "kvserver.base.diagnostics"
 local environment = require "kvserver.environment"
+local execution = require "kvserver.scenario.run.execution"
 local EXIT = require "kvserver.base.exit_codes"
+local mistake = require "kvserver.base.mistake"
 local searches = require "kvserver.scenario.run.search"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local M = {}
 
-local VARIABLE <const> = "KVSERVER_SEARCHED_SCRIPT"
+local VARIABLE <const> = command_line.SEARCH_VARIABLE
 
 local role <const> = environment.get(VARIABLE) -- in a child: "seed", or "repeated" if it writes reports
 uv.os_unsetenv(VARIABLE) -- the script can start another one
@@ -35,6 +37,30 @@ end
 -- @treturn boolean
 function M.is_unreported()
   return role == "seed"
+end
+
+-- Judges an error while the clusters of the script still exist.
+local function judge(why)
+  local caught <const> = mistake.with_trace(why)
+  for _, run in ipairs(execution.runs()) do
+    if run.add_outcome and searches.has_random_faults(run.cluster) then
+      local trace <const> = not run.cluster.world.tasks.failure and caught.trace or nil
+      caught.outcome = searches.outcome_of(run:result(false, caught.why, trace))
+      if caught.outcome.verdict == "discarded" then break end
+    end
+  end
+  return caught
+end
+
+--- Runs the script in a child. A stall or a lost request can excuse its error, as in a scenario.
+-- @tparam function chunk the script
+-- @param ... its arguments
+function M.run_child(chunk, ...)
+  local ok <const>, caught <const> = xpcall(chunk, judge, ...)
+  if ok then return end
+  if not caught.outcome then error(caught.why, 0) end
+  searches.send(searches.combine(outcome, caught.outcome))
+  os.exit(0, true)
 end
 
 local function program_of(child_role)

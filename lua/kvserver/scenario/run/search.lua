@@ -14,12 +14,12 @@
 --
 -- A program is a table with these fields:
 --
---   arguments   the first arguments of each child
---   env, cwd    further variables of its environment, and its working directory
---   repeated    a program that also writes a report (default: this one); false if no seed is to be repeated
+--   arguments       the first arguments of each child
+--   env, cwd        further variables of its environment, and its working directory
+--   repeated        a program that also writes a report; without it, no seed is repeated
 --   keeps_reports   true: the user has asked for reports, so a search that passes keeps one, too
---   start_work  the work of a child before its test begins, beyond the start of this program
---   jobs        the number of parallel children (default: one per processor)
+--   start_work      the work of a child before its test begins, beyond the start of this program
+--   jobs            the number of parallel children (default: one per processor)
 local blind_spots = require "kvserver.scenario.verbs.blind_spots"
 local children = require "kvserver.scenario.run.children"
 local files = require "kvserver.base.files"
@@ -29,13 +29,15 @@ local report = require "kvserver.scenario.run.report"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local verdicts = require "kvserver.scenario.run.verdict"
+local workers = require "kvserver.scenario.verbs.worker"
 
 local M = {}
 
 -- A unit of work is about a millisecond of processor time.
 local SEED_WORK <const>, EVENT_WORK <const>, OPERATION_WORK <const> = 15, 0.006, 0.4
+local STEP_WORK <const> = 0.05 -- a worker's request, response or sleep, at which a fault can hit it
 -- A plain run ends after this much work, or after this many seeds that were not replaced.
-local WORK_MAX <const>, SEEDS_MAX <const> = 5000, 200
+local WORK_MAX <const>, SEEDS_MAX <const> = 4500, 200
 -- As long as all seeds were replaced, it continues up to this much work, and for at least this many seeds.
 local REPLACED_WORK_MAX <const>, REPLACED_SEEDS_MIN <const> = 3 * WORK_MAX, 10
 local SKIPPED_SEEDS_MAX <const> = 10
@@ -47,6 +49,7 @@ local SOMETIMES_SEEDS_MIN <const> = 50
 -- ---- one seed ----
 
 --- Returns whether a cluster is simulated and has had random faults, so that another seed would test something else.
+-- This includes the clusters that its scenario has created, whose work is in its field `nested_work`.
 -- @tparam ?table cluster
 -- @treturn boolean
 function M.has_random_faults(cluster)
@@ -54,12 +57,18 @@ function M.has_random_faults(cluster)
   return cluster.nemeses_count ~= nil or cluster.nested_work ~= nil
 end
 
+local function work_of(result)
+  local work <const> = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK
+  local cluster <const> = result.cluster
+  if not cluster then return work end
+  return work + workers.of(cluster).steps_count * STEP_WORK + (cluster.nested_work or 0)
+end
+
 --- Returns the part of a result that a search needs.
 -- @tparam table result see kvserver.scenario.run.execution
 -- @treturn table some of its fields, and `work`. There are two further verdicts, for seeds that prove nothing by
 -- chance: "idle" (a nemesis has caused no fault) and "discarded"
 function M.outcome_of(result)
-  local nested_work <const> = result.cluster and result.cluster.nested_work or 0 -- see kvserver.scenario.run.standalone
   local verdict = result.verdict
   if result.is_chance then verdict = result.is_discarded and "discarded" or "idle" end
   return {
@@ -67,7 +76,7 @@ function M.outcome_of(result)
     happened = result.happened, kept = result.kept, counts = result.counts, gap_ms = result.gap_ms,
     warnings = result.warnings, blind_spots = result.blind_spots,
     last_lines = verdict ~= "pass" and report.ending { lines = result.lines } or nil,
-    work = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK + nested_work,
+    work = work_of(result),
   }
 end
 
@@ -205,8 +214,8 @@ end
 
 -- Runs a seed again, and adds its report to its outcome. Returns false if the seed had another verdict this time.
 function Search:repeat_seed(one)
-  if one.kept or one.has_timed_out or self.program.repeated == false then return true end
-  local again <const> = M.run_alone(self.program.repeated or self.program, one.seed)
+  if one.kept or one.has_timed_out or not self.program.repeated then return true end
+  local again <const> = M.run_alone(self.program.repeated, one.seed)
   one.kept = again.kept
   if again.verdict ~= one.verdict then return false end
   one.why = again.why -- it can name the report
@@ -230,6 +239,10 @@ function M.over(program, seeds, checks_events)
   return self
 end
 
+local function add_warning(self, text)
+  self.warnings = { text, table.unpack(self.warnings or {}) }
+end
+
 local function continue(program, first, jobs)
   local self <const> = new(program, first.seed)
   self.jobs = jobs or self.jobs
@@ -242,15 +255,19 @@ local function continue(program, first, jobs)
   if control.verdict == "fail" then
     local single <const> = new(program, first.seed)
     single:add(first)
-    single.warnings = { table.unpack(first.warnings or {}) }
-    table.insert(single.warnings, "no further seeds were tried, because this seed fails in a process of its own: "
+    add_warning(single, "no further seeds were tried, because this seed fails in a process of its own: "
       .. control.why:match "[^\n]*")
     return single
   end
   if self:repeat_seed(failure) then return self end
-  if self.jobs > 1 then return continue(program, first, 1) end -- parallel runs can share a file or a port
-  failure.why = failure.why .. UNREPEATABLE
-  return self
+  if self.jobs == 1 then
+    failure.why = failure.why .. UNREPEATABLE
+    return self
+  end
+  local serial <const> = continue(program, first, 1) -- parallel runs can share a file or a port
+  add_warning(serial, ("seed %d has failed only beside other seeds, so they ran one after the other: %s"):format(
+    failure.seed, failure.why:match "[^\n]*"))
+  return serial
 end
 
 --- Continues a plain run with the seeds after its own.
