@@ -94,7 +94,7 @@ end
 -- @treturn ?string
 function Excuses:remark()
   local last <const> = self.stalls[#self.stalls]
-  return last and describe(last) .. ", in which leases and timeouts can expire; "
+  return last and describe(last) .. ", in which the leases and timeouts of any worker can expire; "
     .. "workers = { long_pauses = false } turns these stalls off"
 end
 

@@ -29,6 +29,7 @@ local STEP_MS <const> = 1000           -- a stall looks for a new leader at this
 local ELECTIONS_MS_MAX <const> = 10000 -- for which elections prolong a stall, because they may never end
 local TICKET <const> = "#queue/"       -- in the key of a waiter for a fair lock (kvserver.client.ticket)
 local PATIENCE_MS <const> = 3600000
+local REVISIT_MS <const> = 50          -- after this time, a point counts as a further one
 local TRIES <const> = 4                -- after this many visits without a lease, a point is examined ever more rarely
 
 --- The faults by name (see kvserver.scenario.verbs.nemesis).
@@ -105,7 +106,8 @@ end
 -- length of the stall; or nil if there is none.
 local function catch(self, how)
   local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
-  local caught, position, life, ms, steps
+  local caught, position, life, ms
+  local passed_at <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
   local function trap(point, _, locate)
     if caught or all.stalls[1] ~= self or point.is_stalled or clock.stopped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
@@ -114,8 +116,11 @@ local function catch(self, how)
     if not ms then point.misses_count = (point.misses_count or 0) + 1 end
     if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
     -- The others can finish all work during the first stall, so that one must also reach the later writes.
-    steps = (steps or self.random(clock.stopped_ms == 0 and 1 << self.random(3) or self.random(2))) - 1
-    if steps > 0 then return end
+    places = places or self.random(clock.stopped_ms == 0 and 1 << self.random(2) or self.random(2))
+    if not passed_at[point] or clock:now() > passed_at[point] + REVISIT_MS then
+      places, passed_at[point] = places - 1, clock:now()
+    end
+    if places > 0 then return end
     point.is_stalled, caught, position, life = true, point.worker, locate(), point.worker.task
     caught.group:hold(true)
     shared.wake(self)
@@ -159,6 +164,20 @@ local function freeze_others(self, ms)
   for _, other in ipairs(frozen) do other.group:freeze(world, false) end
 end
 
+-- Lets the other workers run. Some bugs show only while the successor is still at work, so half of the head starts
+-- end after a few writes.
+local function give_head_start(self)
+  local traps <const> = workers.of(self.cluster).traps
+  local writes = self.random(2) == 1 and self.random(1 << self.random(3)) or math.huge
+  local function trap(point)
+    if point.role == "written" then writes = writes - 1 end
+    if writes == 0 then shared.wake(self) end
+  end
+  table.insert(traps, trap)
+  shared.wait(self, self.lasts_ms)
+  remove(traps, trap)
+end
+
 local function stall(self, how)
   local cluster <const>, queue <const> = self.cluster, workers.of(self.cluster).stalls
   table.insert(queue, self)
@@ -178,12 +197,12 @@ local function stall(self, how)
   else
     freeze_others(self, ms)
   end
-  shared.wait(self, self.lasts_ms)
+  give_head_start(self)
   record.to = cluster.world:now()
   workers.recover(worker)
 end
 
---- Stalls a worker before a write. `lasts` is the head start of the others.
+--- Stalls a worker before a write. `lasts` is the longest head start of the others.
 -- @tparam table self
 function M.faults.stall_worker(self)
   self.needs_holder = true
