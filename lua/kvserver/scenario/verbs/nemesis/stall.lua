@@ -29,7 +29,8 @@ local STEP_MS <const> = 1000           -- a stall looks for a new leader at this
 local ELECTIONS_MS_MAX <const> = 10000 -- for which elections prolong a stall, because they may never end
 local TICKET <const> = "#queue/"       -- in the key of a waiter for a fair lock (kvserver.client.ticket)
 local PATIENCE_MS <const> = 3600000
-local REVISIT_MS <const> = 50          -- after this time, a point counts as a further one
+local REVISIT_MS <const> = 50          -- after this time, a point counts as a further one,
+local REVISITS <const> = 6             -- and so it does after this many visits
 local TRIES <const> = 4                -- after this many visits without a lease, a point is examined ever more rarely
 
 --- The faults by name (see kvserver.scenario.verbs.nemesis).
@@ -107,7 +108,7 @@ end
 local function catch(self, how)
   local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
   local caught, position, life, ms
-  local passed_at <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
+  local counted <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
   local function trap(point, _, locate)
     if caught or all.stalls[1] ~= self or point.is_stalled or clock.stopped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
@@ -117,8 +118,11 @@ local function catch(self, how)
     if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
     -- The others can finish all work during the first stall, so that one must also reach the later writes.
     places = places or self.random(clock.stopped_ms == 0 and 1 << self.random(2) or self.random(2))
-    if not passed_at[point] or clock:now() > passed_at[point] + REVISIT_MS then
-      places, passed_at[point] = places - 1, clock:now()
+    local last <const> = counted[point]
+    if last and last.visits < REVISITS and clock:now() < last.at + REVISIT_MS then
+      last.visits = last.visits + 1
+    else
+      places, counted[point] = places - 1, { at = clock:now(), visits = 1 }
     end
     if places > 0 then return end
     point.is_stalled, caught, position, life = true, point.worker, locate(), point.worker.task
