@@ -104,8 +104,13 @@ describe("a stall", function()
   end)
 
   it("lets no data expire", function()
-    local result <const> = after_stall(expect_holder, function(c) c.kv.put("config", "x", { ttl = "1m" }) end)
-    assert.equal("pass", result.verdict, result.why)
+    for _, write in ipairs {
+      function(c) c.kv.put("config", "x", { ttl = "1m" }) end,
+      function(c) c:worker("counter", function() c:connect():add("window", 1, { ttl = "1m" }) end):join() end,
+    } do
+      local result <const> = after_stall(expect_holder, write)
+      assert.equal("pass", result.verdict, result.why)
+    end
   end)
 
   it("is no outage for check.availability", function()

@@ -16,7 +16,7 @@
 --                     condition, whether it changed the key
 --   modified          the version of the key in the response
 --   expires           true for a put with a TTL or a lease
---   ttl_ms            for a put with a TTL, this time
+--   ttl_ms            for a put or an add with a TTL, this time
 --   ends_with         for a put that locks the key, the id of its session, if the end of the session may delete the key
 --   skipped           true if a batch did not execute this operation, or for a get whose response lacks the value
 --   saw_any           true for a delete if it is unknown whether the key existed

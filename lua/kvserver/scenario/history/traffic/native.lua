@@ -155,7 +155,8 @@ local function cas(_, body)
 end
 
 local function add(_, body)
-  return http.text(body.key) and action_of { op = "increment", key = body.key, by = integer_of(body.by) }
+  return http.text(body.key)
+    and action_of { op = "increment", key = body.key, by = integer_of(body.by), ttl_ms = ttl_ms_of(body) }
 end
 
 local function mput(_, body)

@@ -43,14 +43,19 @@ local function find_expiring(history)
   local last <const> = {}
   for _, op in ipairs(history) do
     local has_effect <const> = op.outcome ~= "fail" and op.saw ~= false and not op.skipped
-    if op.key and op.kind ~= "get" and op.kind ~= "add" and has_effect then last[op.key] = op.expires and op or nil end
+    if has_effect and op.key and op.kind == "add" then -- its TTL applies only if it creates the key
+      local known <const> = last[op.key]
+      if op.ttl_ms and (not known or known.called + (known.ttl_ms or math.huge) < op.called) then last[op.key] = op end
+    elseif has_effect and op.key and op.kind ~= "get" then
+      last[op.key] = op.expires and op or nil
+    end
   end
   return last
 end
 
 -- Returns whether a write with a TTL or a lease makes a worker the holder of its key. Otherwise the key is data.
 local function is_lease(cluster, write)
-  if not write.sent_by then return false end
+  if not write.sent_by or write.kind == "add" then return false end
   if not write.ttl_ms or write.key:find(TICKET, 1, true) then return true end
   local is_conditional <const> = workers.of(cluster).lease_ttls[write.ttl_ms]
   for _, op in ipairs(cluster.history) do
