@@ -48,6 +48,21 @@ describe("KVSERVER_WORLD", function()
     end)
   end
 
+  it("lets a task hold a lock until the end of its test #long", function()
+    local done <const> = busted("inproc", [[
+      it("leads", function()
+        local c, leads = kv.cluster { nodes = 1 }, false
+        kv.spawn(function()
+          local lock <close> = assert(c:connect():lock "leader")
+          leads = true
+          while true do kv.sleep "1s" end
+        end)
+        kv.eventually("it leads", "1m", function() return leads end)
+      end)
+      it("follows", function() end)]])
+    assert.matches("2 successes / 0 failures / 0 errors", done.stdout)
+  end)
+
   it("has a warning for a kv.cluster outside a spec file, unless this cluster is in that world", function()
     local dir <close> = directory.new()
     dir:write("helper.lua", HEAD .. "kv.cluster { nodes = 1 }")

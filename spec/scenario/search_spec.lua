@@ -144,6 +144,17 @@ describe("a plain run of a scenario", function()
     assert.matches("disturbed.*did not fail again", run(dir, { "--script", "s.lua", "--jobs", "1" }).stdout)
   end)
 
+  it("counts the time in which it follows the wall clock, and keeps a failure of such a run #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", source [[faults(c)
+      c.world:follow_wall_clock(true)
+      kv.sleep "100ms"
+      if kv.seed() == 2 and not io.open "seen" then io.open("seen", "w"):close() error "only once" end
+      local function work() return outcome_of { cluster = c, history = {}, lines = {} }.work end
+      assert.is_true(work() >= 100)]])
+    assert.matches("\n  seed 2: [^\n]*only once", run(dir, { "--script", "s.lua", "--jobs", "2" }).stdout)
+  end)
+
   it("shrinks its failure to a file that fails, and says nothing if no fault can go #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", source 'costly(0.01) faults(c) assert(not c.counts.kill, "killed")')
@@ -176,6 +187,12 @@ describe("a plain script with kv.cluster", function()
     local done <const> = run_script(HOLDER)
     assert.equal(0, done.code, done.stderr)
     assert.matches("discarded: .* w was stalled", done.stderr)
+  end)
+
+  it("replaces a first seed that proves nothing #long", function()
+    local done <const> = run_script 'if kv.seed() == 1 then by_chance "no luck" end'
+    assert.equal(0, done.code, done.stderr)
+    assert.not_matches("undecided", done.stderr)
   end)
 
   it("runs once if the cluster has a seed of its own #long", function()

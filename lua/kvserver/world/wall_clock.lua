@@ -17,9 +17,9 @@ local TURN_MS <const> = 2 -- how long a simulation may catch up without a turn o
 
 --- Creates the clock of a simulation. At first, it runs as fast as it can.
 -- @param inner a world of kvserver.sim
--- @return the clock
+-- @return the clock. Its field `followed_ms` is the simulated time during which it has followed the wall clock
 function M.new(inner)
-  return setmetatable({ inner = inner, posted = {}, posted_ms = 0, turned_ms = 0 }, Clock)
+  return setmetatable({ inner = inner, posted = {}, posted_ms = 0, turned_ms = 0, followed_ms = 0 }, Clock)
 end
 
 --- Sets whether the simulation follows the wall clock.
@@ -76,11 +76,12 @@ function Clock:advance(ms)
     if self.posted[1] and call_posted(self, math.huge) then return true end
     return inner:run(ms, "response")
   end
-  local end_ms <const> = inner:now() + ms
+  local start_ms <const>, end_ms <const> = inner:now(), inner:now() + ms
   await_work(self, end_ms)
   local until_ms <const> = math.min(end_ms, wall_ms(self), self.posted[1] and self.posted[1].real_ms - self.origin_ms
     or math.huge)
   local has_news <const>, why <const> = inner:run(math.max(0, until_ms - inner:now()), "response")
+  self.followed_ms = self.followed_ms + inner:now() - start_ms
   if has_news ~= false or why then return has_news, why end
   return call_posted(self, until_ms)
 end

@@ -57,11 +57,17 @@ function M.has_random_faults(cluster)
   return cluster.nemeses_count ~= nil or cluster.nested_work ~= nil
 end
 
+-- Returns for how long a simulation has followed the wall clock, as it does for real programs.
+local function real_ms_of(result)
+  local pace <const> = result.cluster and result.cluster.world.pace
+  return pace and pace.followed_ms or 0
+end
+
 local function work_of(result)
   local work <const> = SEED_WORK + (result.events or 0) * EVENT_WORK + #result.history * OPERATION_WORK
   local cluster <const> = result.cluster
   if not cluster then return work end
-  return work + workers.of(cluster).steps_count * STEP_WORK + (cluster.nested_work or 0)
+  return work + workers.of(cluster).steps_count * STEP_WORK + (cluster.nested_work or 0) + real_ms_of(result)
 end
 
 --- Returns the part of a result that a search needs.
@@ -76,7 +82,7 @@ function M.outcome_of(result)
     happened = result.happened, kept = result.kept, counts = result.counts, gap_ms = result.gap_ms,
     warnings = result.warnings, blind_spots = result.blind_spots,
     last_lines = verdict ~= "pass" and report.ending { lines = result.lines } or nil,
-    work = work_of(result),
+    work = work_of(result), has_real_time = real_ms_of(result) > 0,
   }
 end
 
@@ -98,7 +104,7 @@ function M.combine(earlier, later)
   if not earlier then return later end
   local worse, other = earlier, later
   if SEVERITY[later.verdict] > SEVERITY[earlier.verdict] then worse, other = later, earlier end
-  worse.seed = earlier.seed
+  worse.seed, worse.has_real_time = earlier.seed, earlier.has_real_time or later.has_real_time
   for _, name in ipairs { "work", "ms", "operations" } do worse[name] = worse[name] + other[name] end
   for name, happened in pairs(other.happened) do worse.happened[name] = worse.happened[name] or happened end
   for id, text in pairs(worse.blind_spots and other.blind_spots or {}) do worse.blind_spots[id] = text end
@@ -250,6 +256,10 @@ local function continue(program, first, jobs)
   self:run()
   local failure <const> = self.first.fail
   if not failure then return self end
+  if first.has_real_time then -- no seed repeats such a run, so further runs can neither confirm nor excuse its failure
+    self:repeat_seed(failure)
+    return self
+  end
   -- The children must not be blamed for what the first run had and they lack, such as the effects of an earlier test.
   local control <const> = M.run_alone(program, first.seed)
   if control.verdict == "fail" then

@@ -197,12 +197,12 @@ end
 -- @tparam table failure the outcome of the seed (kvserver.scenario.run.search)
 -- @treturn string "complete", "interrupted", or "partial" if --shrink may find more
 function M.run_briefly(scenario, options, failure)
-  local runs_max <const> = failure.work and math.floor(BRIEF_WORK / failure.work) or 0
+  local runs_max <const> = failure.work and not failure.has_real_time and BRIEF_WORK // failure.work or 0
   local source <const> = runs_max >= BRIEF_RUNS_MIN and file.source(options.file)
   if not source then return "partial" end
   local own <const> = setmetatable({ seed = failure.seed }, { __index = options })
   local self <const> = { scenario = scenario, options = own, source = source }
-  local before <const> = count_effects(run_original(self, runs_max).faults)
+  local before <const> = count_effects(run_original(self, math.floor(runs_max)).faults)
   if not self.search then return "partial" end
   local is_interrupted <const> = run_search(self.search, options)
   local faults <const> = self.search.best.faults
