@@ -7,7 +7,10 @@ local check = {}
 --- `check.linearizable(history)`: Checks that each key behaves as if every operation took effect at one moment between
 --- its call and its return (linearizability: Herlihy and Wing, 1990). Ignores stale reads. Needs at least one read, cas
 --- or delete with a result. It does not check that a request with several keys is atomic; its line then ends with "key
---- by key". Use c:invariant, or assert the values of a read.
+--- by key". Use c:invariant, or assert the values of a read. Hundreds of writes with an unknown outcome on one key are
+--- usually no problem. The scenario is undecided if the search exceeds a fixed amount of work, which takes a few
+--- seconds. This can happen if more than about 15 acknowledged writes to one key overlap; use more keys, or fewer
+--- clients.
 --- * `history`: the field `history` of a load or a cluster
 ---@param history kvserver.History
 ---@return boolean
