@@ -142,8 +142,10 @@ local function catch_signals(stop)
   return setmetatable(caught, { __close = function() watcher:cancel() end })
 end
 
+-- A run of a search whose fault was not reached is only skipped, because the search can pass without it.
 local function write_junit(options, results)
-  if options.junit then report.junit(options.junit, { file = run.shell_line(options.words) }, results) end
+  if not options.junit then return end
+  report.junit(options.junit, { file = run.shell_line(options.words), no_strict = true }, results)
 end
 
 local function find_with_progress(search)
@@ -180,7 +182,7 @@ local function run_search(options)
   if search.error or doubt then
     table.insert(search.results, {
       name = "the search", world = "sim", verdict = search.error and "fail" or "undecided", why = search.error or doubt,
-      wall_ms = wall_ms,
+      wall_ms = wall_ms, is_required = true,
     })
   end
   write_junit(options, search.results)
@@ -237,6 +239,7 @@ end
 local function run_with_fault(options)
   local signal <close> = catch_signals(interrupt_run)
   local result <const> = (options.same_data and options.fault[1].kind and run_compared or run_aloud)(options, signal)
+  result.is_required = true
   write_junit(options, { result })
   if result.verdict == "fail" then
     local is_early <const> = options.fault[1].kind and result.has_fault == false

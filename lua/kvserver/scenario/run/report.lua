@@ -195,14 +195,22 @@ local function escape(text)
   return (allowed:gsub('[<>&"]', ESCAPES))
 end
 
+-- Returns the element that marks a test case, or nil. A result that makes the exit code nonzero is a failure.
+local function tag_of(result, options)
+  if result.verdict == "pass" then return nil end
+  local is_error <const> = result.is_required or result.verdict == "undecided" and not options.no_strict
+  return (result.verdict == "fail" or is_error) and "failure" or "skipped"
+end
+
 local function test_case(result, options)
   local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(
     escape(result.path or options.file), escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
-  local tag <const> = ({ fail = "failure", undecided = "skipped", skipped = "skipped" })[result.verdict]
+  local tag <const> = tag_of(result, options)
   local children <const> = {}
   if tag then
     local text <const> = verdict.text(result) or ""
-    local message <const> = tag == "failure" and text:match "[^\n]*" or result.verdict
+    local label <const> = result.verdict == "fail" and "" or result.verdict .. ": "
+    local message <const> = tag == "failure" and label .. text:match "[^\n]*" or result.verdict
     children[1] = ('<%s message="%s">%s</%s>'):format(tag, escape(message), escape(text), tag)
   end
   if result.caveats then
@@ -214,13 +222,14 @@ end
 
 --- Writes the verdicts as JUnit XML.
 -- @tparam string path
--- @tparam table options `file`: the path of the file or folder
--- @tparam table results those of a folder have their file in `path`
+-- @tparam table options `file`: the path of the file or folder; `no_strict`: an undecided result is only skipped
+-- @tparam table results those of a folder have their file in `path`; one with `is_required` is never only skipped
 function M.junit(path, options, results)
   local failures, skipped = 0, 0
   for _, result in ipairs(results) do
-    if result.verdict == "fail" then failures = failures + 1 end
-    if result.verdict == "skipped" or result.verdict == "undecided" then skipped = skipped + 1 end
+    local tag <const> = tag_of(result, options)
+    if tag == "failure" then failures = failures + 1 end
+    if tag == "skipped" then skipped = skipped + 1 end
   end
   local lines = {
     '<?xml version="1.0" encoding="UTF-8"?>',
