@@ -162,7 +162,7 @@ add("doubt-of-earlier-test", "the doubt of a failed test makes a later test pend
 
 add("signal-is-success", "a script with --seeds exits with 0 after a signal has ended a seed",
   "scenario/seed", "fails a script with kv.cluster if a signal ends its process",
-  RUN .. "standalone.lua", "code = ended.signal ~= 0 and 1 or ended.code", "code = ended.code")
+  RUN .. "script_search.lua", 'if verdict == "fail" then return EXIT.FAILED', 'if verdict == "fail" then return 0')
 
 add("early-exit-in-folder", "a file of a folder passes although it exits before its last scenario",
   "scenario/folder", "counts a file that does not load or that ends early as a failure",

@@ -124,15 +124,23 @@ describe("a plain run of a scenario", function()
     assert.matches("\n  seed 3: stdin:%d+: late\n", done.stdout)
   end)
 
-  it("does not blame a scenario that needs the effects of an earlier one #long", function()
+  it("runs the earlier scenarios, too, if a scenario needs their effects #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", HEAD .. [[
       local is_prepared = false
       kv.scenario("first", { nodes = 3 }, function() is_prepared = true end)
-      kv.scenario("second", { nodes = 3 }, function(c) faults(c) assert(is_prepared, "unprepared") end)]])
+      kv.scenario("second", { nodes = 3 }, function(c) assert(is_prepared) faults(c) assert(kv.seed() < 3, "late") end)
+      kv.scenario("third", { nodes = 3 }, function(c) assert(is_prepared) faults(c) end)]])
     local done <const> = run(dir, { "--script", "s.lua" })
-    assert.equal(0, done.code)
-    assert.matches("^second: note: no further seeds were tried, [^\n]*unprepared\n$", done.stderr)
+    assert.matches("\n  seed 3: [^\n]*late\n.*run again: kvserver %-%-script s.lua %-%-world sim %-%-seed 3\n",
+      done.stdout)
+    assert.matches("\nPASS: third, seeds 1 to 3, .*\n2 passed, 1 failed", done.stdout)
+  end)
+
+  it("is undecided if its first seed fails in a new process #long", function()
+    local done <const> = run_scenario 'faults(c) assert(not io.open "seen", "used") io.open("seen", "w"):close()'
+    assert.equal(3, done.code)
+    assert.matches("\nUNDECIDED: s, seed 1, .*seed 1 fails in a new process: [^\n]*used\n.*pass %-%-seed", done.stdout)
   end)
 
   it("runs one seed after the other if a failure of parallel seeds does not repeat alone #long", function()
@@ -169,16 +177,16 @@ describe("a plain run of a scenario", function()
 end)
 
 describe("a plain script with kv.cluster", function()
-  local function run_script(body, options)
+  local function run_script(body, options, ...)
     local dir <close> = directory.new()
     dir:write("s.lua", HEAD .. ('faults(kv.cluster { nodes = 3, %s }) print "hello" %s'):format(options or "", body))
-    return run(dir, { "--script", "s.lua", "word" })
+    return run(dir, { "--script", "s.lua", "word", ... })
   end
 
   it("continues with further seeds, and prints its output once #long", function()
     local done = run_script 'assert(kv.seed() < 3, arg[1])'
     assert.same({ 1, "hello\n" }, { done.code, done.stdout })
-    assert.matches("s.lua:%d+: word\n.*\n  run again: kvserver %-%-script s.lua word %-%-seed 3\n$", done.stderr)
+    assert.matches("s.lua:%d+: word\n.*\n  run again: kvserver %-%-seed 3 %-%-script s.lua word\n$", done.stderr)
     done = run_script ""
     assert.same({ 0, "hello\n", "s.lua: passed with seeds 1 to 5\n" }, { done.code, done.stdout, done.stderr })
   end)
@@ -193,6 +201,41 @@ describe("a plain script with kv.cluster", function()
     local done <const> = run_script 'if kv.seed() == 1 then by_chance "no luck" end'
     assert.equal(0, done.code, done.stderr)
     assert.not_matches("undecided", done.stderr)
+  end)
+
+  it("continues after os.exit with success; in a task, that is undecided #long", function()
+    assert.matches("late\n.*tried: seeds 1 to 3", run_script('assert(kv.seed() < 3, "late") os.exit(0)').stderr)
+    local done = run_script "os.exit(true)"
+    assert.same({ 0, "s.lua: passed with seeds 1 to 5\n" }, { done.code, done.stderr })
+    assert.equal(7, run_script("os.exit(7)").code)
+    done = run_script "kv.spawn(os.exit, 0):join()"
+    assert.equal(3, done.code)
+    assert.matches("os.exit in a task", done.stderr)
+  end)
+
+  it("continues if the script refuses unknown options, and prints a command that it accepts #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", HEAD .. [[require("kvserver.base.arguments").read_script({ { flag = "--mine" } }, arg, "s")
+      faults(kv.cluster { nodes = 3 })
+      assert(kv.seed() < 3, "late")]])
+    assert.matches("late\n.*run again: kvserver %-%-seed 3 %-%-script s.lua %-%-mine\n",
+      run(dir, { "--script", "s.lua", "--mine" }).stderr)
+    assert.matches("late", run(dir, { "--seed", "3", "--script", "s.lua", "--mine" }).stderr)
+  end)
+
+  it("is undecided, and has not failed, if a later seed is undecided #long", function()
+    local body <const> = 'if kv.seed() == 2 then kv.undecided "no idea" end'
+    local done <const> = run_script(body)
+    assert.equal(3, done.code)
+    assert.matches("1 of 5 seeds are undecided; seed 2: no idea", done.stderr)
+    assert.equal(3, run_script(body, "", "--seeds=1..3").code)
+    assert.equal(0, run_script(body, "", "--seeds=1..3", "--no-strict").code)
+  end)
+
+  it("passes with --seeds if a few seeds prove nothing #long", function()
+    local done <const> = run_script('if kv.seed() == 2 then by_chance "no luck" end os.exit(0)', "", "--seeds", "1..3")
+    assert.same({ 0, "seed 1\nhello\nseed 2\nhello\nseed 3\nhello\n" }, { done.code, done.stdout })
+    assert.matches("a nemesis caused no fault: in 1 seeds", done.stderr)
   end)
 
   it("runs once if the cluster has a seed of its own #long", function()
@@ -235,6 +278,32 @@ describe("a plain run under busted", function()
     assert.same({ "successes a #tag same %", "successes a #tag no nemesis", "failures a #tag same %" }, lines)
     assert.matches("a late seed\n.*report: .*run again: .*%-%-seed=3 .*\n  tried: seeds 1 to 3$", messages[lines[3]])
     assert.equal("a #tag same %: passed with seeds 1 to 5\n", done.stderr)
+  end)
+
+  it("runs the earlier tests, too, if a test needs their effects #long", function()
+    local dir <close> = directory.new()
+    dir:write("my_spec.lua", HEAD .. [[
+      local steps = 0
+      it("first", function() steps = steps + 1 error "of its own" end)
+      describe("a", function()
+        it("second", function() steps = steps + 1 end)
+        it("late", function() assert(steps == 2) faults(kv.cluster { nodes = 3 }) assert(kv.seed() < 3, "late") end)
+        it("shy", function() if steps == 2 then faults(kv.cluster { nodes = 3 }) assert(kv.seed() < 2, "shy") end end)
+        it("last", function() steps = 0 end)
+      end)]])
+    local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
+    assert.same({ "successes a second", "successes a last", "failures a late", "failures a shy", "errors first" },
+      lines)
+    assert.matches("late\n.*run again: [^\n]*%-%-seed=3 my_spec.lua\n  tried: seeds 1 to 3$", messages[lines[3]])
+    assert.not_matches("filter", messages[lines[3]])
+  end)
+
+  it("continues in a spec that calls busted.runner itself #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", 'require "busted.runner" ()\n' .. HEAD
+      .. 'it("t", function() faults(kv.cluster { nodes = 3 }) assert(kv.seed() < 3, "late") end)')
+    assert.matches("late\n.*tried: seeds 1 to 3", run(dir, { "s.lua" }).stdout)
+    assert.equal(0, run(dir, { "s.lua", "--seed=2" }).code)
   end)
 
   it("repeats a scenario, and the whole block of a cluster from setup; but nothing with --seed #long", function()

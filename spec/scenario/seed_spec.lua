@@ -54,7 +54,8 @@ describe("a seed", function()
     assert.equal("is 7\n", run(script, "--seed", "7").stdout)
     local done <const> = run(script .. "assert(kv.seed() < 3)", "--seeds=2..9")
     assert.equal(1, done.code)
-    assert.matches("^seed 2\nis 2\nseed 3\nis 3\nrun again: kvserver %-%-script %S+ %-%-seed 3\n$", done.stdout)
+    assert.matches("^seed 2\nis 2\nseed 3\nis 3\n$", done.stdout)
+    assert.matches("\n  run again: kvserver %-%-script %S+ %-%-seed 3\n$", done.stderr)
     assert.equal(0, run(HEAD .. 'kv.scenario("s", {}, function() assert.equal(7, kv.cluster().world.seed) end)',
       "--seed", "7").code)
   end)
@@ -65,7 +66,7 @@ describe("a seed", function()
       kv.cluster { nodes = 1 }
       uv.kill(uv.os_getpid(), "sigkill")]], "--seeds=1..2")
     assert.equal(1, done.code)
-    assert.matches("^seed 1\nrun again: [^\n]* %-%-seed 1\n$", done.stdout)
+    assert.matches("signal 9\n  tried: seed 1\n  run again: [^\n]* %-%-seed 1\n$", done.stderr)
   end)
 
   it("reaches a simulator whose configuration has no seed", function()

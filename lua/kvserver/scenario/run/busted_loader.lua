@@ -18,7 +18,7 @@ local M = {}
 --- Whether the command line of busted has the option --seed.
 M.has_seed = false
 
---- The path of the Lua script that has started busted.
+--- The path of the Lua script that has started busted; nil if this script is the spec itself.
 M.script = nil
 
 --- The variable of the environment that makes this process a child of a search (kvserver.scenario.run.busted_search).
@@ -57,19 +57,35 @@ local function add_hints(core)
   end
 end
 
+-- Prepares the searches. Returns the job if this process is a child of one.
+local function prepare_search(core)
+  for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
+  return environment.get(M.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
+end
+
+--- Loads busted's module for a spec that calls busted.runner itself, and adds the searches.
+-- @tparam string name the name of the module
+-- @treturn function the value of the module
+function M.load_standalone(name)
+  local new_loader <const> = dofile(assert(package.searchpath(name, package.path)))
+  return function(core)
+    prepare_search(core)
+    return new_loader(core)
+  end
+end
+
 --- Loads busted's module, and extends it.
 -- @tparam string name the name of the module
 -- @treturn function the value of the module
 function M.load(name)
   local new_loader <const> = dofile(assert(package.searchpath(name, package.path)))
   M.script = arg[0]
-  for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
   return function(core, ...)
     local load_files <const>, load_file <const>, find_files <const> = new_loader(core, ...)
     follow_files(core)
     add_hints(core)
     busted_tasks.attach(core)
-    local job <const> = environment.get(M.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
+    local job <const> = prepare_search(core)
     return function(roots, patterns, options)
       if job then return load_files({ job.file }, patterns, options) end
       local all <const> = {}

@@ -18,9 +18,11 @@ local OVERRIDES <const> = {
   "--ignore-lua", "--repeat=1", "--output=plainTerminal", "--no-coverage", "--no-enable-sound",
 }
 local START_WORK <const> = 30 -- for loading busted
+local TEST_WORK <const> = 30 -- for an earlier test, beyond the work of its nemeses
 local RUNS_TESTS <const> = { describe = true, it = true, pending = true }
 
---- In a child: `file`, `steps` (the way from the file to the test or block) and `writes_report`. Otherwise nil.
+--- In a child: `file`, `steps` (the way from the file to the test or block), `writes_report`, and `has_earlier`
+-- (the earlier tests of the file run, too). Otherwise nil.
 M.job = nil
 
 local outcome -- in a child, that of all its scenarios and clusters
@@ -36,7 +38,7 @@ local function number_of(element, parent)
   end
 end
 
-local function program_of(core, element, writes_report)
+local function command_of(core, element, job)
   local steps <const> = {}
   while element.descriptor ~= "file" do
     local parent <const> = core.context.parent(element)
@@ -49,8 +51,15 @@ local function program_of(core, element, writes_report)
     if word ~= "--" then table.insert(arguments, word) end
   end
   table.move(OVERRIDES, 1, #OVERRIDES, #arguments + 1, arguments)
-  local job <const> = json.encode { file = element.name, steps = steps, writes_report = writes_report }
-  return { arguments = arguments, cwd = command_line.directory, env = { [VARIABLE] = job }, start_work = START_WORK }
+  job.file, job.steps = element.name, steps
+  return { arguments = arguments, cwd = command_line.directory, env = { [VARIABLE] = json.encode(job) } }
+end
+
+local function program_of(core, element, has_earlier)
+  local program <const> = command_of(core, element, { has_earlier = has_earlier })
+  program.repeated = command_of(core, element, { has_earlier = has_earlier, writes_report = true })
+  program.start_work, program.has_earlier = START_WORK, has_earlier
+  return program
 end
 
 --- Continues the run of a test or a block with further seeds.
@@ -60,7 +69,7 @@ end
 -- @return the search
 function M.continue(core, element, first)
   local program <const> = program_of(core, element, false)
-  program.repeated = program_of(core, element, true)
+  program.with_earlier = program_of(core, element, true)
   return searches.continue(program, first)
 end
 
@@ -72,18 +81,19 @@ function M.add(one)
   outcome = searches.combine(outcome, one)
 end
 
--- Removes the tests and blocks of `parent`, except for that of the step. Returns this one, or nil.
-local function keep_only(core, parent, step)
-  local children <const>, kept = core.context.children(parent), nil
+-- Removes the tests and blocks of `parent`. Returns that of the step, or nil, and a list of the earlier ones.
+local function take_tests(core, parent, step)
+  local children <const>, earlier <const>, found = core.context.children(parent), {}, nil
   for i = #children, 1, -1 do
     local child <const> = children[i]
+    if RUNS_TESTS[child.descriptor] then table.remove(children, i) end
     if child.descriptor == step.descriptor and child.name == step.name and number_of(child, parent) == step.number then
-      kept = child
-    elseif RUNS_TESTS[child.descriptor] then
-      table.remove(children, i)
+      found = child
+    elseif found and RUNS_TESTS[child.descriptor] then
+      table.insert(earlier, 1, child)
     end
   end
-  return kept
+  return found, earlier
 end
 
 --- Makes the busted of a child run only its job, and send the outcome. Call this before any file is loaded.
@@ -94,14 +104,30 @@ function M.serve(core)
   uv.os_unsetenv(VARIABLE) -- a test can start another busted
   M.job = json.restore_bytes(json.decode(text))
   local execute <const>, steps <const> = core.execute, M.job.steps
-  local depth, expected, failure = 0, nil, nil
+  local depth, expected, failure, earlier_work = 0, nil, nil, 0
+  local function execute_only(parent, tests)
+    local children <const> = core.context.children(parent)
+    table.move(tests, 1, #tests, #children + 1, children)
+    execute(parent)
+    for _ = 1, #tests do table.remove(children) end
+  end
+  -- Only the effects and the work of earlier tests count. They have had searches of their own.
+  local function execute_earlier(parent, tests)
+    local own_outcome <const>, own_failure <const> = outcome, failure
+    outcome = nil
+    execute_only(parent, tests)
+    earlier_work = earlier_work + #tests * TEST_WORK + (outcome and outcome.work or 0)
+    outcome, failure = own_outcome, own_failure
+  end
   function core.execute(element)
-    if element and steps[depth + 1] and (element == expected or element.descriptor == "file") then
-      depth = depth + 1
-      expected = keep_only(core, element, steps[depth])
-      if not expected then failure = ("the file no longer declares %q"):format(steps[depth].name) end
-    end
-    return execute(element)
+    local is_on_way <const> = element and (element == expected or element.descriptor == "file")
+    if not is_on_way or not steps[depth + 1] then return execute(element) end
+    depth = depth + 1
+    local found <const>, earlier <const> = take_tests(core, element, steps[depth])
+    if not found then failure = ("the file no longer declares %q"):format(steps[depth].name) end
+    if M.job.has_earlier then execute_earlier(element, earlier) end
+    expected = found
+    execute_only(element, { found })
   end
   for _, channel in ipairs { "failure", "error" } do
     core.subscribe({ channel }, function(_, _, message)
@@ -112,8 +138,9 @@ function M.serve(core)
   core.subscribe({ "exit" }, function()
     local one <const> = outcome or searches.plain_outcome "skipped"
     if failure then one.verdict, one.why = "fail", failure end
+    one.work = one.work + earlier_work
     searches.send(one)
-    return nil, true
+    os.exit(0, true) -- busted would count the failures of earlier tests
   end)
   return M.job
 end

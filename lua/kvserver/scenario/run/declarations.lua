@@ -130,6 +130,7 @@ function M.finish(kv, given)
   local _ <close> = setmetatable({}, { __close = function() is_finishing = false end })
   is_finishing = true
   command_line.finish()
+  exit_guard.before_success(nil)
   local list <const>, is_in_spec <const> = {}, busted.is_in_file()
   for _, scenario in ipairs(kv.list) do
     if is_in_spec or not scenario.block then list[#list + 1] = scenario end

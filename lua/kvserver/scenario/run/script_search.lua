@@ -1,11 +1,13 @@
 --- Repeats a plain script with further seeds (kvserver.scenario.run.search), if a cluster of kv.cluster has had a
--- nemesis. A child runs the whole script with the same arguments. Only the output of a seed that fails is shown.
+-- nemesis, or with those of --seeds. A child runs the whole script with the same arguments. Without --seeds, only the
+-- output of a seed that fails is shown.
 local arguments = require "kvserver.base.arguments"
 local command_line = require "kvserver.scenario.run.command_line"
 local diagnostics = require "kvserver.base.diagnostics"
 local environment = require "kvserver.environment"
 local execution = require "kvserver.scenario.run.execution"
 local EXIT = require "kvserver.base.exit_codes"
+local exit_guard = require "kvserver.scenario.run.exit_guard"
 local mistake = require "kvserver.base.mistake"
 local searches = require "kvserver.scenario.run.search"
 local texts = require "kvserver.base.texts"
@@ -14,8 +16,10 @@ local uv = require "luv"
 local M = {}
 
 local VARIABLE <const> = command_line.SEARCH_VARIABLE
+local SEED_MS_MAX <const> = 86400000 -- for --seeds; a plain script has no timeout of its own
 
-local role <const> = environment.get(VARIABLE) -- in a child: "seed", or "repeated" if it writes reports
+-- In a child: "seed"; "repeated" if it writes reports; or "range" for --seeds.
+local role <const> = environment.get(VARIABLE)
 uv.os_unsetenv(VARIABLE) -- the script can start another one
 
 local outcome -- that of all clusters so far
@@ -24,12 +28,11 @@ local function add(one)
   outcome = searches.combine(outcome, one)
 end
 
---- Returns the function that takes the outcomes of the script's clusters; nil if no search will follow. A script with
--- options of its own decides about its seeds itself.
+--- Returns the function that takes the outcomes of the script's clusters; nil if no search will follow.
 -- @treturn ?function
 function M.collector()
   if role then return add end
-  local is_plain <const> = command_line.path and not command_line.has_scenarios and not arguments.has_read_script
+  local is_plain <const> = command_line.path and not command_line.has_scenarios
   return is_plain and not command_line.has_seed and not package.loaded.busted and add or nil
 end
 
@@ -54,45 +57,96 @@ end
 
 --- Runs the script in a child. A stall or a lost request can excuse its error, as in a scenario.
 -- @tparam function chunk the script
--- @param ... its arguments
-function M.run_child(chunk, ...)
-  local ok <const>, caught <const> = xpcall(chunk, judge, ...)
+function M.run_child(chunk)
+  table.remove(arg) -- the seed, which a script with options of its own would refuse
+  if role == "range" then table.move({ "--seed", tostring(command_line.seed) }, 1, 2, #arg + 1, arg) end
+  local ok <const>, caught <const> = xpcall(chunk, judge, table.unpack(arg))
   if ok then return end
   if not caught.outcome then error(caught.why, 0) end
   searches.send(searches.combine(outcome, caught.outcome))
+  exit_guard.before_success(nil)
   os.exit(0, true)
 end
 
-local function program_of(child_role)
+local function program_of(child_role, words)
   return {
-    arguments = { "--script", command_line.path, table.unpack(command_line.words) }, cwd = command_line.directory,
+    arguments = { "--script", command_line.path, table.unpack(words) }, cwd = command_line.directory,
     env = { [VARIABLE] = child_role },
   }
 end
 
-local function replay_line(seed)
-  local words <const> = { require("kvserver.scenario.run.runner").file_line(command_line.path) }
-  for _, word in ipairs(command_line.words) do words[#words + 1] = texts.shell_word(word) end
-  return ("%s --seed %d"):format(table.concat(words, " "), seed)
+-- The script may refuse an option that it does not know. So the seed follows its name only in the place of --seeds.
+local function replay_line(search, seed)
+  local words <const> = {}
+  for i, word in ipairs(search.program.arguments) do words[i] = texts.shell_word(word) end
+  table.insert(words, search.last_seed and #words + 1 or 1, "--seed " .. seed)
+  return "kvserver " .. table.concat(words, " ")
+end
+
+-- Prints the result of a search. Returns the exit code of a failure.
+local function conclude(search)
+  local verdict <const>, why, example <const> = search:verdict()
+  if not example then return search:print_notes(command_line.path) end
+  if search.program.shows_output and not example.ms then why = why:match "[^\n]*" end -- the rest is that output
+  diagnostics.error(("kvserver: %s%s\n  tried: %s\n  run again: %s"):format(verdict == "fail" and "" or "undecided: ",
+    why:gsub("%s+$", ""), search:range(), replay_line(search, example.seed)))
+  if verdict == "fail" then return EXIT.FAILED end
+  command_line.is_undecided = true
+end
+
+--- Runs the script with the seeds of --seeds. They run one after the other, because the script can use real nodes.
+-- @treturn integer the exit code
+function M.run_range()
+  exit_guard.before_success(nil)
+  local text <const>, from <const>, to <const> = command_line.find "seeds"
+  local seeds <const>, words <const> = require("kvserver.scenario.run.runner").range(text), {}
+  if not seeds or command_line.has_seed then arguments.fail("--seeds: expected A..B, and no --seed", "") end
+  for i, word in ipairs(command_line.words) do
+    if i < from or i > to then table.insert(words, word) end
+  end
+  local program <const> = program_of("range", words)
+  program.jobs, program.shows_output, program.timeout_ms = 1, true, SEED_MS_MAX
+  return conclude(searches.over(program, seeds, false)) or command_line.exit_code() or 0
+end
+
+local function send_outcome()
+  if command_line.is_undecided and not (outcome and outcome.verdict == "undecided") then
+    add(searches.plain_outcome("undecided", "a cluster has no result"))
+  end
+  command_line.is_undecided = false -- the parent decides about the exit code
+  searches.send(outcome or searches.plain_outcome(role == "range" and "pass" or "skipped"))
+  return 0
 end
 
 --- Runs the search, after the script has ended without an error. In a child, sends the outcome instead.
 -- @treturn ?integer the exit code, if it is already known
 function M.finish()
-  if role then
-    searches.send(outcome or searches.plain_outcome "skipped")
-    return 0
-  end
+  if role then return send_outcome() end
   if not outcome then return nil end
-  local program <const> = program_of "seed"
-  program.repeated = program_of "repeated"
-  local search <const> = searches.continue(program, outcome)
-  local verdict <const>, why <const>, example <const> = search:verdict()
-  if not example then return search:print_notes(command_line.path) end
-  diagnostics.error(("kvserver: %s%s\n  tried: %s\n  run again: %s"):format(verdict == "fail" and "" or "undecided: ",
-    why:gsub("%s+$", ""), search:range(), replay_line(example.seed)))
-  if verdict == "fail" then return EXIT.FAILED end
-  command_line.is_undecided = true
+  local program <const> = program_of("seed", command_line.words)
+  program.repeated = program_of("repeated", command_line.words)
+  return conclude(searches.continue(program, outcome))
+end
+
+-- Treats os.exit with success as the end of the script. Returns the exit code, or nil.
+local function finish_at_exit()
+  local is_searched, can_wait = outcome ~= nil, coroutine.isyieldable()
+  for _, run in ipairs(execution.runs()) do
+    is_searched = is_searched or run.add_outcome and searches.has_random_faults(run.cluster)
+    can_wait = can_wait and not run.cluster.world.tasks:has(coroutine.running())
+  end
+  if is_searched and can_wait then
+    execution.close_rest()
+  elseif is_searched and role ~= "range" then
+    diagnostics.error("kvserver: undecided: no further seeds can follow os.exit in a task or a callback; call it in "
+      .. "the script itself, or pass --seed to run only one seed")
+    outcome, command_line.is_undecided = nil, true
+  end
+  return M.finish() or command_line.exit_code()
+end
+
+if role or command_line.path and not command_line.has_scenarios and not package.loaded.busted then
+  exit_guard.before_success(finish_at_exit)
 end
 
 return M

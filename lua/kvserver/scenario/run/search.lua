@@ -17,9 +17,12 @@
 --   arguments       the first arguments of each child
 --   env, cwd        further variables of its environment, and its working directory
 --   repeated        a program that also writes a report; without it, no seed is repeated
+--   with_earlier    a program that first runs the earlier tests of the file, for a test that needs their effects
 --   keeps_reports   true: the user has asked for reports, so a search that passes keeps one, too
 --   start_work      the work of a child before its test begins, beyond the start of this program
 --   jobs            the number of parallel children (default: one per processor)
+--   timeout_ms      the time after which a child is killed (default: 10 minutes)
+--   shows_output    true: the output of each child is printed
 local blind_spots = require "kvserver.scenario.verbs.blind_spots"
 local children = require "kvserver.scenario.run.children"
 local files = require "kvserver.base.files"
@@ -88,11 +91,12 @@ end
 
 --- Returns the outcome of a seed that has had no cluster with random faults.
 -- @tparam string verdict
+-- @tparam[opt] string why
 -- @treturn table
-function M.plain_outcome(verdict)
+function M.plain_outcome(verdict, why)
   return M.outcome_of {
-    verdict = verdict, why = "no nemesis was started", ms = 0, operations = 0, happened = {}, counts = {}, history = {},
-    lines = {},
+    verdict = verdict, why = why or "no nemesis was started", ms = 0, operations = 0, happened = {}, counts = {},
+    history = {}, lines = {},
   }
 end
 
@@ -121,8 +125,10 @@ function M.send(outcome)
 end
 
 -- Returns the outcome of a seed; after a crash, only seed, verdict, why and has_timed_out.
-local function run_child(forking, seed)
-  local ended <const> = forking:run("--seed=" .. seed, CHILD_TIMEOUT_MS)
+local function run_child(program, forking, seed)
+  if program.shows_output then io.stdout:write("seed ", seed, "\n"):flush() end
+  local ended <const> = forking:run("--seed=" .. seed, program.timeout_ms or CHILD_TIMEOUT_MS)
+  if program.shows_output then io.stdout:write(ended.output):flush() end
   local one = ended.messages[1] and json.restore_bytes(ended.messages[1].value)
   if not one or not ended.has_succeeded and one.verdict ~= "fail" then
     one = { verdict = "fail", why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
@@ -139,7 +145,7 @@ end
 function M.run_alone(program, seed)
   local forking <close> = children.forking(program.arguments,
     { env = program.env, cwd = program.cwd, keeps_errors = true })
-  local one <const> = run_child(forking, seed)
+  local one <const> = run_child(program, forking, seed)
   forking:finish()
   return one
 end
@@ -204,7 +210,7 @@ function Search:run()
       { env = self.program.env, cwd = self.program.cwd, keeps_errors = not self.last_seed })
     while self:share() < 1 and not has_failure and next_seed <= (self.last_seed or math.maxinteger) do
       next_seed = next_seed + 1
-      local one <const> = run_child(forking, next_seed - 1)
+      local one <const> = run_child(self.program, forking, next_seed - 1)
       waiting[one.seed], has_failure = one, has_failure or one.verdict == "fail"
       while self:share() < 1 and waiting[self.first_seed + self.done] do
         local seed <const> = self.first_seed + self.done
@@ -249,27 +255,34 @@ local function add_warning(self, text)
   self.warnings = { text, table.unpack(self.warnings or {}) }
 end
 
+local NO_SEARCH <const> = "no further seeds can be tried, because seed %d %s in a new process: %s\n"
+  .. "make the test independent of earlier runs and of other files, or pass --seed to run only one seed"
+
 local function continue(program, first, jobs)
   local self <const> = new(program, first.seed)
   self.jobs = jobs or self.jobs
   self:add(first)
   self:run()
   local failure <const> = self.first.fail
-  if not failure then return self end
-  if first.has_real_time then -- no seed repeats such a run, so further runs can neither confirm nor excuse its failure
+  local is_alone <const> = self.done > 1 and self:count "skipped" == self.done - 1 and first.verdict ~= "skipped"
+  if not failure and not is_alone then return self end
+  -- No seed repeats a run that has followed the wall clock, so further runs can neither confirm nor excuse its failure.
+  if failure and first.has_real_time then
     self:repeat_seed(failure)
     return self
   end
   -- The children must not be blamed for what the first run had and they lack, such as the effects of an earlier test.
   local control <const> = M.run_alone(program, first.seed)
-  if control.verdict == "fail" then
+  if control.verdict == "fail" or control.verdict == "skipped" and first.verdict ~= "skipped" then
+    if control.kept then files.remove_tree(control.kept) end
+    if program.with_earlier then return continue(program.with_earlier, first, jobs) end
     local single <const> = new(program, first.seed)
     single:add(first)
-    add_warning(single, "no further seeds were tried, because this seed fails in a process of its own: "
-      .. control.why:match "[^\n]*")
+    single.doubt = NO_SEARCH:format(first.seed, control.verdict == "fail" and "fails" or "is skipped",
+      control.why:match "[^\n]*\n?[^\n]*")
     return single
   end
-  if self:repeat_seed(failure) then return self end
+  if not failure or self:repeat_seed(failure) then return self end
   if self.jobs == 1 then
     failure.why = failure.why .. UNREPEATABLE
     return self
@@ -344,6 +357,7 @@ end
 function Search:verdict()
   local failure <const> = self.first.fail
   if failure then return "fail", ("seed %d: %s"):format(failure.seed, failure.why), failure end
+  if self.doubt then return "undecided", self.doubt, select(2, next(self.first)) end
   if self:count "skipped" == self.done then return "skipped", self.first.skipped.why end
   local missing <const> = self.checks_events and report.missing_events(self.happened)
   if missing and self.done - self:count "skipped" >= SOMETIMES_SEEDS_MIN then
