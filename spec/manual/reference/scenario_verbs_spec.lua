@@ -22,7 +22,7 @@ describe(reference.PATH, function()
   end)
 
   it("names functions that exist, each with its own comment", function()
-    local c <close> = kv.cluster { nodes = 1 }
+    local c <close> = kv.cluster { nodes = 1, seed = 1 }
     local own <const> = owners(c)
     local verbs <const> = reference.verbs()
     assert.is_true(#verbs > 80)
@@ -46,7 +46,7 @@ describe(reference.PATH, function()
   end)
 
   it("lists all functions of kv, check and observer, and all public methods of the scenario objects", function()
-    local c <close> = kv.cluster { nodes = 1 }
+    local c <close> = kv.cluster { nodes = 1, seed = 1 }
     -- These functions are internal, so they need no @verb.
     local named = {
       ["kv.finish"] = true, ["c.await"] = true, ["c.log_leader"] = true, ["c.count"] = true, ["client.changes"] = true,
