@@ -85,6 +85,57 @@ describe("a stall", function()
     assert.is_true(after_stall(function() assert(kv.now() < 5000) end, contend).is_discarded)
   end)
 
+  it("discards no failure of a worker after a takeover, although it has read the clock", function()
+    assert.equal("fail", after_stall(function(c)
+      c:worker("logger", function() error("a bug at " .. os.time()) end):join()
+    end, contend).verdict)
+  end)
+
+  it("discards a failure while the workers are frozen, even after an earlier takeover #long", function()
+    local faults <const> = {}
+    for i = 1, 2 do faults[i] = { at = 0, name = "stall_worker", lasts = 500, seed = 1, nemesis = 1 } end
+    local result <const> = run(function(c)
+      c:nemesis(PAUSES)
+      contend(c)
+      hold(c):join()
+      c.kv.delete "hold"
+      c:worker("second", function()
+        c.kv.txn({ { key = "hold", exists = false } }, { { put = "hold", value = "second", ttl = "5s" } })
+        for i = 1, 20 do c.kv.put("m", tostring(i)) end
+      end)
+      c.world:sleep(3000)
+      error "too late"
+    end, { faults = faults })
+    assert.matches("a deadline has passed", result.why)
+  end)
+
+  it("is a takeover if another worker reads the leased key, and then writes elsewhere", function()
+    assert.equal("fail", after_stall(function() error "a bug" end, function(c)
+      c:worker("standby", function()
+        kv.sleep "1s"
+        while c.kv.get "hold" do kv.sleep "200ms" end
+        c.kv.put("report", "standby")
+      end)
+    end).verdict)
+  end)
+
+  it("is no takeover if workers with a deadline only share a counter", function()
+    local result <const> = under("stall_worker", function(c)
+      c:nemesis(PAUSES)
+      local list <const>, deadline <const> = {}, kv.now() + 20000
+      for i = 1, 2 do
+        list[i] = c:worker("w" .. i, function()
+          for _ = 1, 20 do
+            if kv.now() < deadline then c.kv.add "done" end
+          end
+        end)
+      end
+      for _, worker in ipairs(list) do worker:join() end
+      assert.equal("40", c.kv.get "done")
+    end)
+    assert.matches("no other worker has taken over", result.why)
+  end)
+
   it("discards no failure because another task has read the clock", function()
     assert.equal("fail", after_stall(function()
       kv.spawn(kv.now):join()

@@ -5,7 +5,8 @@
 -- assertion cannot be told from one that has found a bug. So this module guesses, and nothing else in a verdict does:
 --
 --   * A failure at the moment at which a client gives up is that client's report of the fault.
---   * A failure while all workers are frozen, or of a task that has just read the clock, is a missed deadline.
+--   * A failure while all workers are frozen, or of a task outside the workers that has just read the clock, is a
+--     missed deadline. A worker also reads the clock for its leases and its log, so there this means nothing.
 --   * Any other failure after a stall counts only if another worker has taken over. Only then can two workers collide.
 --
 -- A failed check or invariant and the death of a node are never excused. The seeds without these faults excuse nothing.
@@ -64,20 +65,20 @@ local function has_read_any(op, keys)
 end
 
 -- Another worker takes over if it writes a key that the stalled one had leased, or reads such a key and then writes
--- any. It has also done so if the stalled worker overwrites its work. Where workers read the clock, any key can hold a
--- time of expiry, and so counts as leased. A worker that restarts is another worker.
+-- any. It has also done so if the stalled worker overwrites its work. Where workers read the clock, any value that it has
+-- stored can be a time of expiry, so its key counts as leased. A worker that restarts is another worker.
 local function is_taken_over(history, stall, is_timed)
-  local leased <const>, used <const>, informed <const>, written <const> = {}, {}, {}, {}
+  local leased <const>, stored <const>, informed <const>, written <const> = {}, {}, {}, {}
   for _, op in ipairs(history) do
     local is_own <const> = op.sent_by == stall.worker
     if op.called <= stall.from then
       if is_own and op.key and op.expires then leased[op.key] = true end
-      if is_own and op.key and is_timed then used[op.key] = true end
+      if is_own and is_timed and (op.kind == "put" or op.kind == "cas") then stored[op.key] = true end
     elseif is_own and stall.how == "stalled" then
       if op.kind ~= "add" and has_changed_key(op) and written[op.key] then return true end
       if op.kind == "get" then written[op.key] = nil end
     elseif op.sent_by and has_changed_key(op) then
-      if leased[op.key] or used[op.key] or informed[op.sent_by] then return true end
+      if leased[op.key] or stored[op.key] or informed[op.sent_by] then return true end
       written[op.key] = op.called <= stall.to or nil
     elseif op.sent_by and not is_own and op.called <= stall.to and has_read_any(op, leased) then
       informed[op.sent_by] = true
@@ -95,7 +96,7 @@ end
 function Excuses:remark()
   local last <const> = self.stalls[#self.stalls]
   return last and describe(last) .. ", in which the leases and timeouts of any worker can expire; "
-    .. "workers = { long_pauses = false } turns these stalls off"
+    .. "if your program need not survive that, workers = { long_pauses = false } turns these stalls off"
 end
 
 --- Returns why a failure at the current time is excused, or nil.
@@ -111,7 +112,8 @@ function Excuses:find(why, trace)
   if not last then return nil end
   trace = trace or world.tasks.failure and (world.tasks.trace or {}) -- the code around a kv.cluster has no trace
   local thread <const> = not trace and coroutine.running() or trace.thread
-  if now < self.frozen_until or groups.has_just_read_clock(world, thread) then
+  local is_of_worker <const> = thread and groups.of(thread)
+  if now < self.frozen_until or not is_of_worker and groups.has_just_read_clock(world, thread) then
     return describe(last) .. ", and a deadline has passed"
   end
   for _, stall in ipairs(self.stalls) do
