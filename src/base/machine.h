@@ -21,6 +21,7 @@ struct machine {
   struct machine_work work;
   int64_t memory_bytes, memory_bytes_peak; /* see machine_count_memory */
   uint64_t memory_bytes_max;               /* see base/memory_limit.h; 0: no limit */
+  uint64_t skipped_ms;                     /* see machine_take_skipped_ms */
 };
 
 extern _Thread_local struct machine *machine_of_thread; /* only for the functions of this header */
@@ -50,6 +51,16 @@ static inline void machine_count_memory(int64_t bytes) {
   if (machine == NULL) return;
   machine->memory_bytes += bytes;
   if (machine->memory_bytes > machine->memory_bytes_peak) machine->memory_bytes_peak = machine->memory_bytes;
+}
+
+/* Returns the time that the simulator has skipped since the last call. The monotonic clock does not show this time. The
+ * real machine skips none. */
+static inline uint64_t machine_take_skipped_ms(void) {
+  struct machine *machine = machine_of_thread;
+  if (machine == NULL) return 0;
+  const uint64_t ms = machine->skipped_ms;
+  machine->skipped_ms = 0;
+  return ms;
 }
 
 uint64_t machine_clock_ns(void); /* monotonic time */

@@ -221,7 +221,7 @@ static void record(struct sim_world *world, uint32_t number, uint32_t position, 
   *op = linear_op_of(client, position);
   op->outcome = outcome;
   op->saw = saw;
-  op->returned = world->now_us;
+  op->returned = sim_world_now_us(world);
   op->return_order = load->calls_count;
   note(client, op, true, node);
   if (outcome != LINEAR_OK) return;
@@ -235,7 +235,7 @@ static void keep_attempt(struct sim_client *client) {
   if (!client->world->recorder.is_on || client->asking) return;
   size_t count = ++client->operation.attempts_count;
   client->attempts = xrealloc(client->attempts, count * sizeof client->attempts[0]);
-  client->attempts[count - 1] = (struct sim_attempt){.at_us = client->world->now_us, .node = client->node};
+  client->attempts[count - 1] = (struct sim_attempt){.at_us = sim_world_now_us(client->world), .node = client->node};
 }
 
 static void keep_response(struct sim_client *client, enum status status, const struct http_message *response) {
@@ -609,7 +609,7 @@ static void begin(struct sim_world *world, uint32_t number) {
   }
   if (!operation->is_read && sim_chance(random, load->options.async_ppm)) operation->mode = WRITE_MODE_ASYNC;
   client->busy = true;
-  client->called_us = world->now_us;
+  client->called_us = sim_world_now_us(world);
   client->call_order = ++load->calls_count;
   operation->record_id = load->next_record;
   if (operation->lease_op == 0) load->next_record += operation->keys_count;

@@ -71,7 +71,7 @@ static struct buffer *begin(struct sim_world *world, const char *kind) {
   buffer_append_text(out, "{\"kind\":\"");
   buffer_append_text(out, kind);
   buffer_append_text(out, "\",\"at\":");
-  append_ms(out, world->now_us);
+  append_ms(out, sim_world_now_us(world));
   add_number(out, "event", world->events_count);
   return out;
 }

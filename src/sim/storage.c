@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "sim/recorder.h"
 
 enum {
@@ -50,7 +51,8 @@ static enum status log_append(struct log_store *store, const struct log_entry *e
     sim_check_appended(check_of(storage), storage->node->number, core, &entries[i]);
     if (core->role == RAFT_LEADER) sim_record_entry(storage->node->world, storage->node->number, &entries[i]);
     if (raft_leads(core))
-      sim_check_counted(check_of(storage), storage->node->number, &entries[i], sim_node_now_ms(storage->node));
+      sim_check_counted(check_of(storage), storage->node->number, &entries[i],
+                        sim_node_now_ms(storage->node) + storage->node->world->skips.total_us / US_PER_MS);
   }
   return status;
 }

@@ -28,6 +28,13 @@ function Clock:follow(follows)
   self.origin_ms = follows and (self.origin_ms or uv.hrtime() / NS_PER_MS - self.inner:now()) or nil
 end
 
+--- Lets time pass at once in the simulation, which does not wait for the wall clock to catch up.
+-- @tparam integer ms
+function Clock:skip(ms)
+  self.inner:skip(ms)
+  self.origin_ms = self.origin_ms and self.origin_ms - ms
+end
+
 -- Returns the simulated time that corresponds to this moment.
 local function wall_ms(self)
   local latest <const>, real <const> = self.inner:now() + BEHIND_MS_MAX, uv.hrtime() / NS_PER_MS

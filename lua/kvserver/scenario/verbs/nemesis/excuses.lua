@@ -51,6 +51,13 @@ function Excuses:forget(owner)
   end
 end
 
+--- Returns whether a write binds its key to a TTL, to a lease, or to a session with a TTL.
+-- @tparam table op an operation of the history
+-- @treturn ?boolean
+function M.is_expiring(op)
+  return op.expires or op.lock == "acquire" and op.lease ~= nil
+end
+
 local function has_changed_key(op)
   return op.key and op.kind ~= "get" and op.outcome == "ok" and op.saw ~= false and not op.skipped
 end
@@ -65,14 +72,14 @@ local function has_read_any(op, keys)
 end
 
 -- Another worker takes over if it writes a key that the stalled one had leased, or reads such a key and then writes
--- any. It has also done so if the stalled worker overwrites its work. Where workers read the clock, any value that it has
--- stored can be a time of expiry, so its key counts as leased. A worker that restarts is another worker.
+-- any. It has also done so if the stalled worker overwrites its work. Where workers read the clock, any value that it
+-- has stored can be a time of expiry, so its key counts as leased. A worker that restarts is another worker.
 local function is_taken_over(history, stall, is_timed)
   local leased <const>, stored <const>, informed <const>, written <const> = {}, {}, {}, {}
   for _, op in ipairs(history) do
     local is_own <const> = op.sent_by == stall.worker
     if op.called <= stall.from then
-      if is_own and op.key and op.expires then leased[op.key] = true end
+      if is_own and op.key and M.is_expiring(op) then leased[op.key] = true end
       if is_own and is_timed and (op.kind == "put" or op.kind == "cas") then stored[op.key] = true end
     elseif is_own and stall.how == "stalled" then
       if op.kind ~= "add" and has_changed_key(op) and written[op.key] then return true end

@@ -1,8 +1,8 @@
 --- The faults that keep a worker away for longer than its leases and timeouts, however long the scenario runs.
 --
 --   stall_worker     The worker stops just before a write. All workers are frozen until its lease has expired, so
---                    nobody polls, and the time costs little. Then the others get a head start, and at last the worker
---                    sends its write. Each place that writes is stalled at most once in a run.
+--                    nobody polls, and the simulator can skip the time. Then the others get a head start, and at last
+--                    the worker sends its write. Each place that writes is stalled at most once in a run.
 --   abandon_worker   The worker is killed, and restarts only after its lease has expired. The others keep running.
 --
 -- The scenario's own clock stands still meanwhile (kvserver.world.scenario_clock). These faults take turns, in the
@@ -21,12 +21,15 @@ local next <const> = next -- the order does not matter, and the `next` of the sa
 local TIMEOUTS_MS <const> = 60000      -- a stall outlasts this time if workers read the clock
 local SHORT_TTL_MS <const> = 60000     -- the longest TTL of a heartbeat, and the longest for which a worker stays down
 local RECORD_TTL_MS <const> = 300000   -- see `is_lease`
-local TTL_MS_MAX <const> = 10800000    -- a longer lease counts as permanent; an idle hour takes seconds to simulate
-local TOTAL_MS <const> = 1200000       -- no stall begins once the earlier ones have taken this long
+local TOTAL_MS <const> = 1200000       -- no stall begins once the earlier ones have simulated this much time
 local REST_OF_RUN_MS <const> = 120000  -- for which data must outlive a stall
 local MARGIN_MS <const> = 1000         -- until an expiry is committed
 local STEP_MS <const> = 1000           -- a stall looks for a new leader at this interval
 local ELECTIONS_MS_MAX <const> = 10000 -- for which elections prolong a stall, because they may never end
+local SKIP_MS_MAX <const> = 1 << 30    -- the simulator's limit is twice as high
+local LAST_SKIP_MS <const> = 4000      -- see `skip`
+local COMMIT_MS <const> = 20           -- at this interval, a stall looks whether a skip is committed
+local SKIPPING_MS_MAX <const> = 60000  -- for which a stall waits for such commits, because they may never happen
 local TICKET <const> = "#queue/"       -- in the key of a waiter for a fair lock (kvserver.client.ticket)
 local PATIENCE_MS <const> = 3600000
 local REVISIT_MS <const> = 50          -- after this time, a point counts as a further one,
@@ -38,7 +41,7 @@ M.faults = {}
 
 -- ---- the length ----
 
--- Returns the last write of each key, if it has given the key a TTL or a lease.
+-- Returns the last write of each key, if it has given the key a TTL, a lease or a session.
 local function find_expiring(history)
   local last <const> = {}
   for _, op in ipairs(history) do
@@ -47,7 +50,7 @@ local function find_expiring(history)
       local known <const> = last[op.key]
       if op.ttl_ms and (not known or known.called + (known.ttl_ms or math.huge) < op.called) then last[op.key] = op end
     elseif has_effect and op.key and op.kind ~= "get" then
-      last[op.key] = op.expires and op or nil
+      last[op.key] = excuses.is_expiring(op) and op or nil
     end
   end
   return last
@@ -94,7 +97,7 @@ local function length_of(cluster, worker, how)
   if how == "stalled" and groups.is_timed(cluster.world) then ttls[TIMEOUTS_MS] = true end
   local longest = 0
   for ms in next, ttls do
-    local is_allowed <const> = ms <= (how == "stalled" and TTL_MS_MAX or SHORT_TTL_MS)
+    local is_allowed <const> = how == "stalled" or ms <= SHORT_TTL_MS
     if is_allowed and not would_expire(data, cluster.world:now(), ms) then longest = math.max(longest, ms) end
   end
   return longest > 0 and longest + MARGIN_MS or nil
@@ -115,7 +118,8 @@ local function catch(self, how)
   local caught, position, life, ms
   local counted <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
   local function trap(point, _, locate)
-    if caught or all.stalls[1] ~= self or point.is_stalled or clock.stopped_ms >= TOTAL_MS then return end
+    if caught or all.stalls[1] ~= self or point.is_stalled then return end
+    if clock.stopped_ms - self.cluster.world.skipped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
     if point.misses_count and self.random(point.misses_count) > TRIES then return end -- the history can be long
     ms = length_of(self.cluster, point.worker, how)
@@ -158,6 +162,32 @@ local function await_expiry(self, ms, on_step)
   end
 end
 
+-- Ages the leases by `ms`, without simulating that time. A new leader can lose a skip, so the cluster time measures the
+-- progress. The last minute passes in short skips, because a lock delay begins only when its session has ended.
+local function skip(self, ms, on_step)
+  local world <const> = self.cluster.world
+  local end_ms <const>, goal_ms = world:now() + ms, nil
+  local function jump(by_ms)
+    world:skip(math.ceil(math.min(by_ms, SKIP_MS_MAX)))
+    on_step(world:now() + COMMIT_MS)
+    shared.wait(self, COMMIT_MS)
+  end
+  local waited_ms = 0
+  while waited_ms < SKIPPING_MS_MAX and not self.stopped do
+    local time_ms <const>, has_leases <const> = world:lease_time()
+    if time_ms then
+      goal_ms = goal_ms or time_ms + ms
+      local left_ms <const> = goal_ms - time_ms
+      if left_ms <= 0 or not has_leases then break end
+      jump(math.max(left_ms - SHORT_TTL_MS - MARGIN_MS, math.min(left_ms, LAST_SKIP_MS)))
+    else
+      waited_ms = waited_ms + COMMIT_MS
+      jump(0)
+    end
+  end
+  while world:now() < end_ms and not self.stopped do jump(end_ms - world:now()) end
+end
+
 local function freeze_others(self, ms)
   local world <const>, frozen <const> = self.cluster.world, {}
   local notes <const> = excuses.of(self.cluster)
@@ -168,7 +198,14 @@ local function freeze_others(self, ms)
     end
   end
   self.cluster.log("no worker runs for %s", texts.duration(ms))
-  await_expiry(self, ms, function(until_ms) notes.frozen_until = until_ms end)
+  local function on_step(until_ms) notes.frozen_until = until_ms end
+  if ms > TIMEOUTS_MS + MARGIN_MS then
+    await_expiry(self, STEP_MS, on_step) -- for the requests in flight
+    skip(self, ms - STEP_MS, on_step)
+    await_expiry(self, LAST_SKIP_MS, on_step)
+  else
+    await_expiry(self, ms, on_step)
+  end
   notes.frozen_until = 0
   for _, other in ipairs(frozen) do other.group:freeze(world, false) end
 end
