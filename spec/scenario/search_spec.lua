@@ -213,6 +213,15 @@ describe("a plain script with kv.cluster", function()
     assert.matches("os.exit in a task", done.stderr)
   end)
 
+  it("judges its cluster at os.exit with success, also with --seed #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", HEAD .. [[local c = kv.cluster { nodes = 1 }
+      c:invariant("x is missing", "x", function(keys) return not keys.x end)
+      c.kv.put("x", "1")
+      os.exit(0)]])
+    assert.equal(1, run(dir, { "--seed", "1", "--script", "s.lua" }).code)
+  end)
+
   it("continues if the script refuses unknown options, and prints a command that it accepts #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", HEAD .. [[require("kvserver.base.arguments").read_script({ { flag = "--mine" } }, arg, "s")

@@ -135,11 +135,11 @@ local function finish_at_exit()
     is_searched = is_searched or run.add_outcome and searches.has_random_faults(run.cluster)
     can_wait = can_wait and not run.cluster.world.tasks:has(coroutine.running())
   end
-  if is_searched and can_wait then
+  if can_wait then
     execution.close_rest()
-  elseif is_searched and role ~= "range" then
-    diagnostics.error("kvserver: undecided: no further seeds can follow os.exit in a task or a callback; call it in "
-      .. "the script itself, or pass --seed to run only one seed")
+  elseif is_searched then
+    diagnostics.error("kvserver: undecided: no verdict and no further seeds can follow os.exit in a task or a "
+      .. "callback; call it in the script itself")
     outcome, command_line.is_undecided = nil, true
   end
   return M.finish() or command_line.exit_code()
