@@ -23,6 +23,7 @@ return {
     error = assert(directory.read_file("src/manual/tour.md"):match "PASS: failover [^\n]* of scenario time"),
   },
   ["scenarios/hooks.lua"] = { entry = "Copies of shipped scenarios", error = "kept:look" },
+  ["scenarios/recovery.lua"] = { entry = "Copies of shipped scenarios", error = "needs a row in ROWS" },
   ["scenarios/milestones/m0_single_node.lua"] = {
     entry = "A used `seq` is an error", error = "this client_id has used a higher one",
   },
