@@ -125,6 +125,7 @@ describe("a stall", function()
       local list <const>, deadline <const> = {}, kv.now() + 20000
       for i = 1, 2 do
         list[i] = c:worker("w" .. i, function()
+          c.kv.get "done"
           for _ = 1, 20 do
             if kv.now() < deadline then c.kv.add "done" end
           end
@@ -134,6 +135,20 @@ describe("a stall", function()
       assert.equal("40", c.kv.get "done")
     end)
     assert.matches("no other worker has taken over", result.why)
+  end)
+
+  it("discards the missed deadline of a worker if no lease is involved, although the workers share a key", function()
+    assert.matches("a deadline has passed", under("stall_worker", function(c)
+      c:nemesis(PAUSES)
+      local deadline <const> = kv.now() + 20000
+      local function work()
+        c.kv.get "n"
+        assert(kv.now() < deadline)
+        write_often(c)
+        assert(kv.now() < deadline)
+      end
+      for _, worker in ipairs { c:worker("a", work), c:worker("b", work) } do worker:join() end
+    end).why)
   end)
 
   it("discards no failure because another task has read the clock", function()
@@ -161,6 +176,7 @@ describe("a stall", function()
     } do
       local result <const> = after_stall(expect_holder, write)
       assert.equal("pass", result.verdict, result.why)
+      assert.matches("not stalled for 5.000 s.* would have expired", result.blind_spots.stall)
     end
   end)
 

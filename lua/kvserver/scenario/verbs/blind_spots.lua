@@ -17,6 +17,8 @@ local LATE_WRITE <const> = "tasks of %s wrote after it had returned, when the ne
   .. "join them in the worker"
 local REFUSAL <const> = "%s, and nobody has read that result; a result is always true in Lua, so read its `ok`"
 local SPARED <const> = "the nemesis could not kill %s while the error of a task awaited its join; join the task sooner"
+local SHORT_STALL <const> = "a worker was not stalled for %s, beyond its lease or timeouts, because %s would have "
+  .. "expired; give this key a much longer TTL in the test"
 local MODULE <const> = "the variables of the module %s survived a kill of %s; set package.loaded[%q] = nil before "
   .. "the worker requires it"
 
@@ -36,6 +38,13 @@ end
 -- @tparam string name the name of the worker
 function Spots:note_spared(name)
   self.spared[name] = true
+end
+
+--- Notes that a stall was left out, because a key that is no worker's lease would have expired.
+-- @tparam integer ms the length of the stall
+-- @tparam string key
+function Spots:note_short_stall(ms, key)
+  self.short_stall = self.short_stall or { ms = ms, key = key }
 end
 
 --- Notes that a worker loads a module from a file.
@@ -91,6 +100,7 @@ function Spots:found(refusal)
   local function add(id, text, ...) found[texts.terminal(id)] = texts.terminal(text:format(...)) end
   for name in next, self.late_writers do add("tasks " .. name, LATE_WRITE, name) end
   for name in next, self.spared do add("error " .. name, SPARED, name) end
+  if self.short_stall then add("stall", SHORT_STALL, texts.duration(self.short_stall.ms), self.short_stall.key) end
   if refusal then add("refusal", REFUSAL, refusal) end
   for name, module in next, self.modules do
     local kept <const> = module.has_survived and not module.is_reloaded and package.loaded[name]

@@ -5,8 +5,8 @@
 -- assertion cannot be told from one that has found a bug. So this module guesses, and nothing else in a verdict does:
 --
 --   * A failure at the moment at which a client gives up is that client's report of the fault.
---   * A failure while all workers are frozen, or of a task outside the workers that has just read the clock, is a
---     missed deadline. A worker also reads the clock for its leases and its log, so there this means nothing.
+--   * A failure while all workers are frozen, or of a task that has just read the clock, is a missed deadline. But a
+--     worker also reads the clock for its log, so this does not excuse it once the holder of a lease was stalled.
 --   * Any other failure after a stall counts only if another worker has taken over. Only then can two workers collide.
 --
 -- A failed check or invariant and the death of a node are never excused. The seeds without these faults excuse nothing.
@@ -94,6 +94,15 @@ local function is_taken_over(history, stall, is_timed)
   return false
 end
 
+local function has_stalled_holder(history, stalls)
+  for _, stall in ipairs(stalls) do
+    for _, op in ipairs(history) do
+      if op.sent_by == stall.worker and op.called <= stall.from and M.is_expiring(op) then return true end
+    end
+  end
+  return false
+end
+
 local function describe(stall)
   return ("%s was %s for %s"):format(texts.terminal(stall.worker), stall.how, texts.duration(stall.ms))
 end
@@ -119,8 +128,8 @@ function Excuses:find(why, trace)
   if not last then return nil end
   trace = trace or world.tasks.failure and (world.tasks.trace or {}) -- the code around a kv.cluster has no trace
   local thread <const> = not trace and coroutine.running() or trace.thread
-  local is_of_worker <const> = thread and groups.of(thread)
-  if now < self.frozen_until or not is_of_worker and groups.has_just_read_clock(world, thread) then
+  local is_suspect <const> = thread and groups.of(thread) and has_stalled_holder(self.cluster.history, self.stalls)
+  if now < self.frozen_until or not is_suspect and groups.has_just_read_clock(world, thread) then
     return describe(last) .. ", and a deadline has passed"
   end
   for _, stall in ipairs(self.stalls) do

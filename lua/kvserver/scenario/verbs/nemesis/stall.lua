@@ -75,13 +75,15 @@ local function is_lease(cluster, write)
 end
 
 -- The TTL of data tells how long its author expects the run to take, so a stall must not use it up.
-local function would_expire(data, now, ms)
+-- Returns the first key that it would endanger, or nil.
+local function find_endangered(data, now, ms)
+  local first
   for _, op in next, data do
-    if not op.ttl_ms then return true end
-    local end_ms <const> = op.called + op.ttl_ms
-    if end_ms > now and end_ms < now + ms + REST_OF_RUN_MS then return true end
+    local end_ms <const> = op.ttl_ms and op.called + op.ttl_ms
+    local is_endangered <const> = not end_ms or end_ms > now and end_ms < now + ms + REST_OF_RUN_MS
+    if is_endangered and (not first or op.key < first) then first = op.key end
   end
-  return false
+  return first
 end
 
 -- Returns the longest lease or timeout of a worker that a stall can outlast, or nil.
@@ -95,11 +97,14 @@ local function length_of(cluster, worker, how)
     end
   end
   if how == "stalled" and groups.is_timed(cluster.world) then ttls[TIMEOUTS_MS] = true end
-  local longest = 0
+  local longest, refused, endangered = 0, 0, nil
   for ms in next, ttls do
     local is_allowed <const> = how == "stalled" or ms <= SHORT_TTL_MS
-    if is_allowed and not would_expire(data, cluster.world:now(), ms) then longest = math.max(longest, ms) end
+    local key <const> = is_allowed and find_endangered(data, cluster.world:now(), ms)
+    if key and ms > refused then refused, endangered = ms, key end
+    if is_allowed and not key then longest = math.max(longest, ms) end
   end
+  if how == "stalled" and refused > longest then workers.of(cluster).spots:note_short_stall(refused, endangered) end
   return longest > 0 and longest + MARGIN_MS or nil
 end
 
