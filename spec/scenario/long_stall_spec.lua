@@ -142,11 +142,11 @@ describe("a long stall", function()
     for delay_ms = 0, 6 do
       local result <const> = run(function(c)
         c.kv.put("lasting", "x", { ttl = "25h" })
-        local skip <const> = c.world.skip
-        function c.world.skip(world, ms)
+        local skip <const> = c.world.skip_time
+        function c.world.skip_time(world, ms)
           skip(world, ms)
           if ms < HOUR_MS then return end
-          world.skip = nil
+          world.skip_time = nil
           world:spawn(function()
             world:sleep(delay_ms / 2)
             c:known_leader():kill()

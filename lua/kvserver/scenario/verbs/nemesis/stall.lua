@@ -173,7 +173,7 @@ local function skip(self, ms, on_step)
   local world <const> = self.cluster.world
   local end_ms <const>, goal_ms = world:now() + ms, nil
   local function jump(by_ms)
-    world:skip(math.ceil(math.min(by_ms, SKIP_MS_MAX)))
+    world:skip_time(math.ceil(math.min(by_ms, SKIP_MS_MAX)))
     on_step(world:now() + COMMIT_MS)
     shared.wait(self, COMMIT_MS)
   end
