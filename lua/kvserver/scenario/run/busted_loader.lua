@@ -7,6 +7,7 @@
 --
 -- The command line loads this module when a script requires busted's loader, which is before any spec runs.
 local busted_tasks = require "kvserver.scenario.run.busted_tasks"
+local command_line = require "kvserver.scenario.run.command_line"
 local environment = require "kvserver.environment"
 local mistake = require "kvserver.base.mistake"
 local scenario_files = require "kvserver.scenario.run.scenario_files"
@@ -20,9 +21,6 @@ M.has_seed = false
 
 --- The path of the Lua script that has started busted; nil if this script is the spec itself.
 M.script = nil
-
---- The variable of the environment that makes this process a child of a search (kvserver.scenario.run.busted_search).
-M.JOB_VARIABLE = "KVSERVER_SEARCHED_TEST"
 
 local function is_excluded(path, patterns)
   for _, pattern in ipairs(patterns) do
@@ -60,7 +58,7 @@ end
 -- Prepares the searches. Returns the job if this process is a child of one.
 local function prepare_search(core)
   for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
-  return environment.get(M.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
+  return environment.get(command_line.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
 end
 
 --- Loads busted's module for a spec that calls busted.runner itself, and adds the searches.

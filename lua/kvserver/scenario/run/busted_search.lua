@@ -12,7 +12,7 @@ local uv = require "luv"
 
 local M = {}
 
-local VARIABLE <const> = require("kvserver.scenario.run.busted_loader").JOB_VARIABLE
+local VARIABLE <const> = command_line.JOB_VARIABLE
 -- These options follow those of the user, so that a child runs once, and does not overwrite the parent's results.
 local OVERRIDES <const> = {
   "--ignore-lua", "--repeat=1", "--output=plainTerminal", "--no-coverage", "--no-enable-sound",

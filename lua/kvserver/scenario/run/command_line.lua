@@ -16,6 +16,9 @@ local M = {}
 --- The variable of the environment that marks a child of kvserver.scenario.run.script_search.
 M.SEARCH_VARIABLE = "KVSERVER_SEARCHED_SCRIPT"
 
+--- The variable of the environment that marks a child of kvserver.scenario.run.busted_search.
+M.JOB_VARIABLE = "KVSERVER_SEARCHED_TEST"
+
 local SEED_MAX <const> = 1 << 31
 
 --- The seed of the script: that of --seed, or a random one. nil if no script runs.
