@@ -343,14 +343,9 @@ static int clock_show_log(lua_State *L) {
 
 /* The loop keeps the changed back end until the process ends, so the Makefile links native.so with `nodelete`. */
 int luaopen_native_clock(lua_State *L) {
-  static const luaL_Reg functions[] = {{"start", clock_start},
-                                       {"stop", clock_stop},
-                                       {"advance", clock_advance},
-                                       {"hold", clock_hold},
-                                       {"now_ns", clock_now_ns},
-                                       {"show_log", clock_show_log},
-                                       {"__gc", clock_stop},
-                                       {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"start", clock_start},   {"stop", clock_stop},         {"advance", clock_advance}, {"hold", clock_hold},
+      {"now_ns", clock_now_ns}, {"show_log", clock_show_log}, {"__gc", clock_stop},       {NULL, NULL}};
   struct io_loop *loop = script_loop(L);
   if (state.real == NULL) {
     list_init(&state.deadlines);
