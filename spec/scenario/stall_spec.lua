@@ -129,6 +129,8 @@ describe("a stall", function()
           for _ = 1, 20 do
             if kv.now() < deadline then c.kv.add "done" end
           end
+          kv.sleep "1ms"
+          c.kv.add("done", 0) -- a write after the stall, whatever the deadline says
         end)
       end
       for _, worker in ipairs(list) do worker:join() end
