@@ -2,6 +2,7 @@
 
 local seeded = require "spec.support.seeded"
 local types = require "native.types"
+local virtual_time = require "spec.support.virtual_time"
 
 local limits <const> = types.limits
 
@@ -364,6 +365,11 @@ describe("validate_command", function()
       assert.same({ nil, case[2] }, { types.encode_command(case[1]) })
     end)
   end
+
+  it("limits the advance of the cluster time under a virtual clock, too", function()
+    local _ <close> = virtual_time.start()
+    assert.same({ nil, "elapsed_ms: more than 1000" }, { types.validate_command { op = "time", elapsed_ms = 1001 } })
+  end)
 
   it("accepts commands at the limits", function()
     assert.is_true(types.validate_command { op = "mdelete", keys = batch(limits.batch_items_max) })

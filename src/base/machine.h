@@ -22,6 +22,7 @@ struct machine {
   int64_t memory_bytes, memory_bytes_peak; /* see machine_count_memory */
   uint64_t memory_bytes_max;               /* see base/memory_limit.h; 0: no limit */
   uint64_t skipped_ms;                     /* see machine_take_skipped_ms */
+  bool has_skipped;                        /* see machine_has_skipped */
 };
 
 extern _Thread_local struct machine *machine_of_thread; /* only for the functions of this header */
@@ -61,6 +62,11 @@ static inline uint64_t machine_take_skipped_ms(void) {
   const uint64_t ms = machine->skipped_ms;
   machine->skipped_ms = 0;
   return ms;
+}
+
+/* Returns whether this machine is part of a simulation that has skipped time. */
+static inline bool machine_has_skipped(void) {
+  return machine_of_thread != NULL && machine_of_thread->has_skipped;
 }
 
 uint64_t machine_clock_ns(void); /* monotonic time */

@@ -29,6 +29,8 @@ void sim_world_skip(struct sim_world *world, uint32_t ms) {
   world->skips.term = term_of(leader);
   world->skips.time_ms = time_ms + ms;
   leader->machine.skipped_ms += ms;
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    world->nodes[i].machine.has_skipped = true;
   io_loop_wake(leader->loop);
   sim_node_schedule(leader);
 }
