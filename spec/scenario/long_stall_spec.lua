@@ -138,6 +138,39 @@ describe("a long stall", function()
     assert.equal(1, result.stats.elections)
   end)
 
+  for _, connect in ipairs { "connect", "client" } do
+    local function under_lock(is_released)
+      return run(function(c)
+        local lock <const> = assert(c[connect](c):lock("mine", { ttl = "2s" }))
+        kv.sleep "3s"
+        if is_released then lock:release() end
+        c:nemesis(PAUSES)
+        hold(c, DAY_MS):join()
+        assert(is_released or lock:is_held() and c.kv.get "mine", "the lock is lost")
+      end, { faults = STALL })
+    end
+
+    it(("spares a lock that c:%s renews outside the workers, until its release #long"):format(connect), function()
+      local result <const> = under_lock(false)
+      assert.equal("pass", result.verdict, result.why)
+      assert.matches("not stalled for", result.blind_spots.stall)
+      assert.matches("is stalled", under_lock(true).text)
+    end)
+  end
+
+  it("is not for a key that a transaction writes beside lasting data, as a record of this write #long", function()
+    for ttl, matches in pairs { ["1h"] = assert.not_matches, ["5m"] = assert.matches } do
+      matches("is stalled", run(function(c)
+        c:nemesis(PAUSES)
+        c:worker("w", function()
+          c.kv.txn({ { key = "seen", exists = false } },
+            { { put = "seen", value = "1", ttl = ttl }, { put = "order", value = "1" } })
+          for i = 1, 20 do c.kv.put("n", tostring(i)) end
+        end):join()
+      end, { faults = STALL }).text)
+    end
+  end)
+
   it("ages the leases exactly once if the leader dies during a skip #long", function()
     for delay_ms = 0, 6 do
       local result <const> = run(function(c)

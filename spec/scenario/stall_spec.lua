@@ -211,6 +211,19 @@ describe("a stall", function()
     assert.equal("pass", result.verdict, result.why)
   end)
 
+  it("does not begin after twenty minutes of earlier stalls #long", function()
+    local faults <const> = {}
+    for i = 1, 25 do faults[i] = { at = 0, name = "stall_worker", lasts = 1, seed = i, nemesis = 1 } end
+    local result <const> = run(function(c)
+      c:nemesis(PAUSES)
+      c:worker("w", function()
+        kv.now()
+        for i = 1, 30 do load("local write, c = ... write(c)", ("@place%d.lua"):format(i))(write_often, c) end
+      end):join()
+    end, { faults = faults })
+    assert.equal(20, select(2, result.text:gsub("is stalled", "")))
+  end)
+
   it("happens by default, but not with long_pauses = false", function()
     for value, matches in pairs { [true] = assert.matches, [false] = assert.not_matches } do
       matches("is stalled", run(function(c)
@@ -297,6 +310,19 @@ describe("the implied faults of requests", function()
       end).verdict
     end
     assert.same({ "undecided", "fail" }, { verdict_of(), verdict_of "1ms" })
+  end)
+
+  it("excuse nothing in a later test on the same cluster", function()
+    assert.equal("fail", under("implied_lose_response", function(c)
+      c:nemesis(PAUSES)
+      c:worker("w", function()
+        local client <const> = c:connect()
+        while client:put("n", "1") do kv.sleep "1ms" end
+      end):join()
+      c.run:forget "the first test"
+      c:node(1):kill()
+      assert(c:connect():get "n")
+    end).verdict)
   end)
 end)
 

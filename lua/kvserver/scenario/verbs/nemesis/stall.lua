@@ -9,6 +9,7 @@
 -- order of their starts. kvserver.scenario.verbs.nemesis.excuses decides whether a later failure counts.
 local excuses = require "kvserver.scenario.verbs.nemesis.excuses"
 local groups = require "kvserver.world.group"
+local renewals = require "kvserver.scenario.verbs.nemesis.renewals"
 local scenario_clock = require "kvserver.world.scenario_clock"
 local shared = require "kvserver.scenario.verbs.nemesis.shared"
 local texts = require "kvserver.base.texts"
@@ -88,7 +89,7 @@ end
 
 -- Returns the longest lease or timeout of a worker that a stall can outlast, or nil.
 local function length_of(cluster, worker, how)
-  local ttls <const>, data <const> = {}, {}
+  local ttls <const>, data <const> = {}, renewals.find(cluster)
   for _, write in next, find_expiring(cluster.history) do
     if not is_lease(cluster, write) then
       table.insert(data, write)
