@@ -12,6 +12,7 @@ local mistake = require "kvserver.base.mistake"
 local searches = require "kvserver.scenario.run.search"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local verdicts = require "kvserver.scenario.run.verdict"
 
 local M = {}
 
@@ -128,6 +129,18 @@ function M.finish()
   return conclude(searches.continue(program, outcome))
 end
 
+-- Returns whether an open cluster has failed, and prints why.
+local function has_failed_at_once()
+  for _, run in ipairs(execution.runs()) do
+    local ok <const>, why <const> = pcall(run.conclude_at_once, run)
+    if not ok then
+      diagnostics.error("kvserver: " .. verdicts.message(why))
+      return true
+    end
+  end
+  return false
+end
+
 -- Treats os.exit with success as the end of the script. Returns the exit code, or nil.
 local function finish_at_exit()
   local is_searched, can_wait = outcome ~= nil, coroutine.isyieldable()
@@ -137,6 +150,8 @@ local function finish_at_exit()
   end
   if can_wait then
     execution.close_rest()
+  elseif has_failed_at_once() then
+    return EXIT.FAILED
   elseif is_searched then
     diagnostics.error("kvserver: undecided: no verdict and no further seeds can follow os.exit in a task or a "
       .. "callback; call it in the script itself")
