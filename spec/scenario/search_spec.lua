@@ -37,6 +37,28 @@ local HOLDER <const> = [[
   end):join()
   assert(c.kv.get "hold")]]
 
+-- `first` ends halfway under each stall. `second` needs its end, and has a bug in a seed with stalls.
+local DEPENDENT <const> = [[
+local is_prepared = false
+kv.scenario("first", { nodes = 1 }, function(c)
+  c:nemesis { workers = { kinds = { "pause" } } }
+  local deadline = kv.now() + 50000
+  c:worker("w", function()
+    for i = 1, 10 do
+      c.kv.put("n", tostring(i))
+      assert(kv.now() < deadline)
+    end
+  end):join()
+  is_prepared = true
+end)
+kv.scenario("second", { nodes = 1 }, function() assert(is_prepared, "unprepared") end)
+kv.scenario("third", { nodes = 3 }, function(c) assert(is_prepared, "unprepared") faults(c) end)
+kv.scenario("buggy", { nodes = 3 }, function(c)
+  assert(is_prepared, "unprepared")
+  faults(c)
+  assert(kv.seed() % 8 ~= 2, "a bug")
+end)]]
+
 local function run(dir, args, how)
   return process.run {
     args = { uv.fs_realpath(process.self()), table.unpack(args) }, cwd = dir.path, timeout_ms = 300000,
@@ -137,6 +159,21 @@ describe("a plain run of a scenario", function()
     assert.matches("\nPASS: third, seeds 1 to 3, .*\n2 passed, 1 failed", done.stdout)
   end)
 
+  it("never cuts short an earlier scenario whose effects a later one needs #long", function()
+    local dir <close> = directory.new()
+    dir:write("s.lua", HEAD:gsub("if not command_line.has_seed[^\n]*", "") .. DEPENDENT)
+    for _ = 1, 3 do -- the first seed is random
+      local done <const> = run(dir, { "--script", "s.lua", "--quiet" })
+      assert.matches("discarded: .*\nFAIL: buggy, [^\n]*\n[^\n]*a bug\n.*\n3 passed, 1 failed", done.stdout)
+      assert.equal(1, done.stdout:match "^first %(sim, seed (%d+)" % 8)
+    end
+  end)
+
+  it("tries a seed with stalls even if its first seed uses up the budget #long", function()
+    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)]]
+    assert.matches("\nPASS: s, seeds 1 to 2, ", done.stdout)
+  end)
+
   it("is undecided if its first seed fails in a new process #long", function()
     local done <const> = run_scenario 'faults(c) assert(not io.open "seen", "used") io.open("seen", "w"):close()'
     assert.equal(3, done.code)
@@ -222,6 +259,24 @@ describe("a plain script with kv.cluster", function()
     assert.equal(1, run(dir, { "--seed", "1", "--script", "s.lua" }).code)
   end)
 
+  for place, exit in pairs {
+    ["a task"] = "kv.spawn(os.exit, 0):join()",
+    ["a callback"] = 'table.sort({ 1, 2 }, function() os.exit(0) end)',
+  } do
+    it(("passes at os.exit in %s only if no check is open #long"):format(place), function()
+      local dir <close> = directory.new()
+      for body, code in pairs {
+        ['kv.always("up", function() return true end) c.kv.put("x", "1") kv.sleep "50ms"'] = 0,
+        ['c:invariant("no x", "x", function(keys) return not keys.x end) c.kv.put("x", "1")'] = 3,
+        ['assert(c:connect():put("x", "1", { if_match = 7 }))'] = 3,
+        ['local client = c:client() c:node(1):kill() assert(client:put("x", "1"))'] = 1,
+      } do
+        dir:write("s.lua", HEAD .. ("local c = kv.cluster { nodes = 1 } c:start() %s %s"):format(body, exit))
+        assert.equal(code, run(dir, { "--script", "s.lua" }).code, body)
+      end
+    end)
+  end
+
   it("continues if the script refuses unknown options, and prints a command that it accepts #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", HEAD .. [[require("kvserver.base.arguments").read_script({ { flag = "--mine" } }, arg, "s")
@@ -305,6 +360,15 @@ describe("a plain run under busted", function()
       lines)
     assert.matches("late\n.*run again: [^\n]*%-%-seed=3 my_spec.lua\n  tried: seeds 1 to 3$", messages[lines[3]])
     assert.not_matches("filter", messages[lines[3]])
+  end)
+
+  it("never cuts short an earlier test whose effects a later one needs #long", function()
+    local dir <close> = directory.new()
+    dir:write("my_spec.lua", HEAD .. DEPENDENT
+      .. '\nkv.scenario("seed", {}, function() assert(kv.seed() % 8 == 1) end)')
+    local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
+    assert.same({ "successes first", "successes second", "successes third", "successes seed", "failures buggy" }, lines)
+    assert.matches("a bug", messages[lines[5]])
   end)
 
   it("continues in a spec that calls busted.runner itself #long", function()

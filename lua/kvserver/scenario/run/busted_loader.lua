@@ -19,6 +19,9 @@ local M = {}
 --- Whether the command line of busted has the option --seed.
 M.has_seed = false
 
+--- Whether busted has drawn its seed, because neither the command line nor `.busted` has one.
+M.has_random_seed = false
+
 --- The path of the Lua script that has started busted; nil if this script is the spec itself.
 M.script = nil
 
@@ -55,9 +58,22 @@ local function add_hints(core)
   end
 end
 
+-- Only the function that runs the tests gets the options of `.busted`.
+local function watch_options()
+  local new_execute <const> = require "busted.execute"
+  package.loaded["busted.execute"] = function(core)
+    local execute <const> = new_execute(core)
+    return function(runs, options)
+      M.has_random_seed = not tonumber(options.seed)
+      return execute(runs, options)
+    end
+  end
+end
+
 -- Prepares the searches. Returns the job if this process is a child of one.
 local function prepare_search(core)
   for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
+  watch_options()
   return environment.get(command_line.JOB_VARIABLE) and require("kvserver.scenario.run.busted_search").serve(core)
 end
 

@@ -6,6 +6,7 @@
 -- the environment names the only test or block that it runs. A filter could not do this, because names can be equal.
 local command_line = require "kvserver.scenario.run.command_line"
 local environment = require "kvserver.environment"
+local extras = require "kvserver.scenario.verbs.nemesis.extras"
 local json = require "kvserver.json"
 local searches = require "kvserver.scenario.run.search"
 local uv = require "luv"
@@ -114,10 +115,10 @@ function M.serve(core)
   -- Only the effects and the work of earlier tests count. They have had searches of their own.
   local function execute_earlier(parent, tests)
     local own_outcome <const>, own_failure <const> = outcome, failure
-    outcome = nil
+    outcome, extras.are_off = nil, true
     execute_only(parent, tests)
     earlier_work = earlier_work + #tests * TEST_WORK + (outcome and outcome.work or 0)
-    outcome, failure = own_outcome, own_failure
+    outcome, failure, extras.are_off = own_outcome, own_failure, false
   end
   function core.execute(element)
     local is_on_way <const> = element and (element == expected or element.descriptor == "file")

@@ -7,6 +7,7 @@
 local arguments = require "kvserver.base.arguments"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
+local extras = require "kvserver.scenario.verbs.nemesis.extras"
 local script_file = require "kvserver.base.script_file"
 local types = require "kvserver.types"
 local uv = require "luv"
@@ -61,10 +62,11 @@ end
 function M.begin(path, given)
   M.path, M.directory, M.words, M.has_scenarios = path, uv.cwd(), given, declares_scenarios(path)
   local seed <const> = math.tointeger(tonumber((M.find "seed"))) or arguments.process_seed
+  local is_virtual <const> = (M.find "world" or "sim") == "sim" and not M.find "server"
   M.seed, M.has_seed = seed or math.random(SEED_MAX), seed ~= nil
+  if is_virtual and not seed then M.seed = extras.plain_seed(M.seed) end
   math.randomseed(M.seed)
   if not M.has_scenarios then return end
-  local is_virtual <const> = (M.find "world" or "sim") == "sim" and not M.find "server"
   leave_file = require("kvserver.scenario.run.sandbox").enter_file(is_virtual)
 end
 

@@ -43,6 +43,8 @@ local STEP_WORK <const> = 0.05 -- a worker's request, response or sleep, at whic
 local WORK_MAX <const>, SEEDS_MAX <const> = 4500, 200
 -- As long as all seeds were replaced, it continues up to this much work, and for at least this many seeds.
 local REPLACED_WORK_MAX <const>, REPLACED_SEEDS_MIN <const> = 3 * WORK_MAX, 10
+-- The first seed has no stalls or lost requests. So the user's clients get a second one, up to this much work.
+local SECOND_SEED_WORK_MAX <const> = 60000
 local SKIPPED_SEEDS_MAX <const> = 10
 local SEVERITY <const> = { skipped = 1, pass = 2, idle = 3, discarded = 4, undecided = 5, fail = 6 }
 local CHILD_TIMEOUT_MS <const> = 600000
@@ -73,6 +75,10 @@ local function work_of(result)
   return work + workers.of(cluster).steps_count * STEP_WORK + (cluster.nested_work or 0) + real_ms_of(result)
 end
 
+local function has_clients(cluster)
+  return cluster ~= nil and (workers.of(cluster).steps_count > 0 or cluster.connects_count ~= nil)
+end
+
 --- Returns the part of a result that a search needs.
 -- @tparam table result see kvserver.scenario.run.execution
 -- @treturn table some of its fields, and `work`. There are two further verdicts, for seeds that prove nothing by
@@ -85,7 +91,7 @@ function M.outcome_of(result)
     happened = result.happened, kept = result.kept, counts = result.counts, gap_ms = result.gap_ms,
     warnings = result.warnings, blind_spots = result.blind_spots,
     last_lines = verdict ~= "pass" and report.ending { lines = result.lines } or nil,
-    work = work_of(result), has_real_time = real_ms_of(result) > 0,
+    work = work_of(result), has_real_time = real_ms_of(result) > 0, has_clients = has_clients(result.cluster),
   }
 end
 
@@ -109,6 +115,7 @@ function M.combine(earlier, later)
   local worse, other = earlier, later
   if SEVERITY[later.verdict] > SEVERITY[earlier.verdict] then worse, other = later, earlier end
   worse.seed, worse.has_real_time = earlier.seed, earlier.has_real_time or later.has_real_time
+  worse.has_clients = earlier.has_clients or later.has_clients
   for _, name in ipairs { "work", "ms", "operations" } do worse[name] = worse[name] + other[name] end
   for name, happened in pairs(other.happened) do worse.happened[name] = worse.happened[name] or happened end
   for id, text in pairs(worse.blind_spots and other.blind_spots or {}) do worse.blind_spots[id] = text end
@@ -191,6 +198,8 @@ function Search:share()
   if self.last_seed then return self.done / (self.last_seed - self.first_seed + 1) end
   local tested <const> = self:count "pass" + self:count "undecided"
   if tested == 0 then return math.min(self.work / REPLACED_WORK_MAX, self.done / REPLACED_SEEDS_MIN) end
+  local only <const> = self.done == 1 and self.first.pass
+  if only and only.has_clients and self.work < SECOND_SEED_WORK_MAX then return 0 end
   return math.max(self.work / WORK_MAX, tested / SEEDS_MAX)
 end
 
