@@ -371,6 +371,19 @@ describe("a plain run under busted", function()
     assert.matches("a bug", messages[lines[5]])
   end)
 
+  it("prints a command that shrinks a failure, if the file needs no busted #long", function()
+    local dir <close> = directory.new()
+    local text <const> = source 'faults(c) assert(kv.seed() < 3 or not c.counts.kill, "killed")'
+    dir:write(".busted", "return { default = { seed = 1 } }")
+    dir:write("s.lua", text)
+    assert.matches("\n  shrink: kvserver --script s.lua --seed 3 --shrink --report reports --only '^s$'\n",
+      select(2, busted(dir, nil, "s.lua"))["failures s"], 1, true)
+    run(dir, { "--script", "s.lua", "--seed", "3", "--shrink", "--report", "reports", "--only", "^s$" })
+    assert.matches("with_faults", dir:read "reports/latest/shrunk.lua")
+    dir:write("s.lua", text .. ' it("a test", function() end)')
+    assert.not_matches("shrink", select(2, busted(dir, nil, "s.lua"))["failures s"])
+  end)
+
   it("continues in a spec that calls busted.runner itself #long", function()
     local dir <close> = directory.new()
     dir:write("s.lua", 'require "busted.runner" ()\n' .. HEAD

@@ -85,6 +85,14 @@ function M.has_declaration(path)
   return uses(path).declares ~= nil
 end
 
+--- Returns whether a file declares scenarios and no tests of busted, so that `kvserver --script` can run it.
+-- @tparam string path
+-- @treturn boolean
+function M.has_only_scenarios(path)
+  local found <const> = uses(path)
+  return found.declares ~= nil and not found.has_tests
+end
+
 --- Returns whether a file is a scenario file. A spec for busted is none.
 -- @tparam string path
 -- @treturn boolean
