@@ -22,6 +22,7 @@ end
 -- @tparam string text
 -- @treturn string
 function M.unescape(text)
+  if not text:find("%", 1, true) then return text end
   return (text:gsub("%%(%x%x)", function(digits) return string.char(tonumber(digits, 16)) end))
 end
 
@@ -102,8 +103,10 @@ end
 -- @tparam ?string body
 -- @treturn ?table nil unless the body is a JSON object or array
 function M.json(body)
-  local value <const> = json.decode(((body or ""):gsub("^\xef\xbb\xbf", "")))
-  return type(value) == "table" and drop_nulls(value) or nil
+  if not body or body == "" then return nil end
+  local value <const> = json.decode((body:gsub("^\xef\xbb\xbf", "")))
+  if type(value) ~= "table" then return nil end
+  return body:find("null", 1, true) and drop_nulls(value) or value
 end
 
 --- Converts each item of a list from a body.
