@@ -25,7 +25,7 @@ function M.headers_of(message)
   for _, header in ipairs(message.headers) do
     local name <const> = header.name:lower()
     values[name] = values[name] and values[name] .. ", " .. header.value or header.value
-    if not OF_CONNECTION[name] then lines[#lines + 1] = ("%s: %s\r\n"):format(header.name, header.value) end
+    if not OF_CONNECTION[name] then lines[#lines + 1] = header.name .. ": " .. header.value .. "\r\n" end
   end
   return values, table.concat(lines)
 end

@@ -20,6 +20,8 @@ local M = {}
 local Worker = {}
 Worker.__index = Worker
 
+local next <const> = next -- the sandbox has a slower one
+
 local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker", stalled = "stall_worker" }
 local JOIN_POLL_MS <const> = 10
 local JOIN_MS <const> = 60000 -- stands for half of the timeout in a kv.cluster, which has none
