@@ -210,6 +210,12 @@ function Search:describe_progress()
     share > 0 and math.max(0, seconds / share - seconds) or 0)
 end
 
+-- Returns whether the search will probably need a further seed, if those that have begun are like those that are done.
+function Search:needs_seed(seed)
+  if seed > (self.last_seed or math.maxinteger) then return false end
+  return self:share() * ((seed - self.first_seed) / math.max(self.done, 1)) < 1
+end
+
 -- Runs seeds until the search ends. The outcome of a seed waits until those of all earlier seeds are added.
 function Search:run()
   local next_seed, waiting <const> = self.first_seed + self.done, {}
@@ -217,7 +223,7 @@ function Search:run()
   local function work()
     local forking <close> = children.forking(self.program.arguments,
       { env = self.program.env, cwd = self.program.cwd, keeps_errors = not self.last_seed })
-    while self:share() < 1 and not has_failure and next_seed <= (self.last_seed or math.maxinteger) do
+    while not has_failure and self:needs_seed(next_seed) do
       next_seed = next_seed + 1
       local one <const> = run_child(self.program, forking, next_seed - 1)
       waiting[one.seed], has_failure = one, has_failure or one.verdict == "fail"
