@@ -41,6 +41,7 @@ function M.of(cluster)
     points = {}, -- a point is listed in order, and by its name
     traps = {}, -- functions that get each step of a worker: its point, whether this is new, and a function that
                 -- returns its position as text
+    scouts = {}, -- the set of the traps that get only new points; dozens of them wait at a time
     joins = {}, -- a waiting w:join -> when it began
     nemeses = {}, -- the set of the running nemeses with the kind `workers`
     spots = blind_spots.new(),
@@ -120,7 +121,10 @@ local function on_step(self, request)
   local point <const>, is_new <const> = point_of(self.all.points, trace, request)
   point.worker, self.all.steps_count = self, self.all.steps_count + 1
   local function locate() return position_of(trace, request) end
-  for _, trap in ipairs(self.all.traps) do trap(point, is_new, locate) end
+  local traps <const>, scouts <const> = self.all.traps, self.all.scouts
+  for i = 1, #traps do
+    if is_new or not scouts[traps[i]] then traps[i](point, is_new, locate) end
+  end
 end
 
 local function launch(self)

@@ -96,10 +96,9 @@ end
 -- Holds the first worker that reaches `aim.point` or, by chance, a new point; or else takes the last of `aim.steps`.
 -- Returns it with its position; or nil if none comes in time.
 local function catch(self, how, aim)
-  local traps <const>, steps = workers.of(self.cluster).traps, aim.steps
+  local all <const>, steps = workers.of(self.cluster), aim.steps
   local caught, position, life
   local function trap(point, is_new, locate)
-    if self.is_scout and not is_new then return end -- many scouts wait at a time, so this must be fast
     if not can_hit(point.worker, how) then return end
     if self.is_scout and not needs_scout(self, point.worker) then return end
     local is_chosen
@@ -113,9 +112,11 @@ local function catch(self, how, aim)
     caught.group:hold(true)
     shared.wake(self)
   end
-  table.insert(traps, trap)
+  table.insert(all.traps, trap)
+  all.scouts[trap] = self.is_scout
   wait_for_hit(self, aim.patience)
-  remove(traps, trap)
+  all.scouts[trap] = nil
+  remove(all.traps, trap)
   if not caught or life.is_killed then return nil end
   return caught, position
 end
