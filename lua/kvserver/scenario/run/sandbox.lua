@@ -73,7 +73,11 @@ end
 
 local function numbering_setmetatable(object, metatable)
   if current and type(object) == "table" then number_of(object) end
-  if getmetatable(object) then reveal(object) end
+  if getmetatable(object) then
+    reveal(object)
+  elseif type(object) == "table" and type(metatable) == "table" then
+    return setmetatable(object, metatable) -- this cannot fail
+  end
   return guarded("setmetatable", setmetatable, object, metatable)
 end
 
