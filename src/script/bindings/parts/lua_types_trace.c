@@ -16,7 +16,7 @@ static void append_frame(lua_State *L, int line) {
   lua_setfield(L, -2, "file");
   lua_getfield(L, ORIGIN, "path");
   lua_setfield(L, -2, "path");
-  lua_set_integer(L, "line", line);
+  lua_set_integer(L, "line", (uint64_t)line);
   lua_rawseti(L, TRACE, (lua_Integer)lua_rawlen(L, TRACE) + 1);
 }
 
