@@ -144,7 +144,7 @@ describe("a stall", function()
       c:nemesis(PAUSES)
       local deadline <const> = kv.now() + 20000
       local function work()
-        c.kv.get "n"
+        c.kv.put("cache", "x", { ttl = "24h" }) -- data, and no lease
         assert(kv.now() < deadline)
         write_often(c)
         assert(kv.now() < deadline)

@@ -24,8 +24,9 @@ local excuses_of <const> = setmetatable({}, { __mode = "k" }) -- a cluster -> it
 
 --- Returns what the unrequested faults have done to a cluster.
 -- @tparam table cluster
--- @treturn table `stalls` lists the stalls. Each has `worker` (a name), `how` ("stalled" or "down"), `ms`, `from` and
--- `owner` (as for Run:forget). `frozen_until` is the time before which no worker runs
+-- @treturn table `stalls` lists the stalls. Each has `worker` (a name), `how` ("stalled" or "down"), `ms`, `from`,
+-- `to`, `is_of_holder` (the worker had a lease) and `owner` (as for Run:forget).
+-- `frozen_until` is the time before which no worker runs
 function M.of(cluster)
   excuses_of[cluster] = excuses_of[cluster]
     or setmetatable({ cluster = cluster, stalls = {}, frozen_until = 0 }, Excuses)
@@ -94,11 +95,9 @@ local function is_taken_over(history, stall, is_timed)
   return false
 end
 
-local function has_stalled_holder(history, stalls)
+local function has_stalled_holder(stalls)
   for _, stall in ipairs(stalls) do
-    for _, op in ipairs(history) do
-      if op.sent_by == stall.worker and op.called <= stall.from and M.is_expiring(op) then return true end
-    end
+    if stall.is_of_holder then return true end
   end
   return false
 end
@@ -128,7 +127,7 @@ function Excuses:find(why, trace)
   if not last then return nil end
   trace = trace or world.tasks.failure and (world.tasks.trace or {}) -- the code around a kv.cluster has no trace
   local thread <const> = not trace and coroutine.running() or trace.thread
-  local is_suspect <const> = thread and groups.of(thread) and has_stalled_holder(self.cluster.history, self.stalls)
+  local is_suspect <const> = thread and groups.of(thread) and has_stalled_holder(self.stalls)
   if now < self.frozen_until or not is_suspect and groups.has_just_read_clock(world, thread) then
     return describe(last) .. ", and a deadline has passed"
   end

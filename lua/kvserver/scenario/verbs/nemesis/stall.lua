@@ -87,7 +87,7 @@ local function find_endangered(data, now, ms)
   return first
 end
 
--- Returns the longest lease or timeout of a worker that a stall can outlast, or nil.
+-- Returns the longest lease or timeout of a worker that a stall can outlast, or nil; and whether it has a lease.
 local function length_of(cluster, worker, how)
   local ttls <const>, data <const> = {}, renewals.find(cluster)
   for _, write in next, find_expiring(cluster.history) do
@@ -97,6 +97,7 @@ local function length_of(cluster, worker, how)
       for ms in next, write.ttl_ms and { [write.ttl_ms] = true } or worker.lease_ttls do ttls[ms] = true end
     end
   end
+  local is_holder <const> = next(ttls) ~= nil
   if how == "stalled" and groups.is_timed(cluster.world) then ttls[TIMEOUTS_MS] = true end
   local longest, refused, endangered = 0, 0, nil
   for ms in next, ttls do
@@ -106,7 +107,7 @@ local function length_of(cluster, worker, how)
     if is_allowed and not key then longest = math.max(longest, ms) end
   end
   if how == "stalled" and refused > longest then workers.of(cluster).spots:note_short_stall(refused, endangered) end
-  return longest > 0 and longest + MARGIN_MS or nil
+  return longest > 0 and longest + MARGIN_MS or nil, is_holder
 end
 
 -- ---- the faults ----
@@ -118,17 +119,17 @@ local function remove(list, item)
 end
 
 -- Waits for the turn of this fault, and holds a worker at a suitable step. Returns the worker, its position and the
--- length of the stall; or nil if there is none.
+-- results of length_of; or nil if there is none.
 local function catch(self, how)
   local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
-  local caught, position, life, ms
+  local caught, position, life, ms, is_holder
   local counted <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
   local function trap(point, _, locate)
     if caught or all.stalls[1] ~= self or point.is_stalled then return end
     if clock.stopped_ms - self.cluster.world.skipped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
     if point.misses_count and self.random(point.misses_count) > TRIES then return end -- the history can be long
-    ms = length_of(self.cluster, point.worker, how)
+    ms, is_holder = length_of(self.cluster, point.worker, how)
     if not ms then point.misses_count = (point.misses_count or 0) + 1 end
     if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
     -- The others can finish all work during the first stall, so that one must also reach the later writes.
@@ -148,7 +149,7 @@ local function catch(self, how)
   shared.wait(self, PATIENCE_MS, clock)
   remove(all.traps, trap)
   if not caught or life.is_killed then return nil end
-  return caught, position, ms
+  return caught, position, ms, is_holder
 end
 
 -- Lets `ms` pass under a leader, because TTLs stand still during an election. `on_step` gets the end of each wait.
@@ -234,11 +235,11 @@ local function stall(self, how)
   local cluster <const>, queue <const> = self.cluster, workers.of(self.cluster).stalls
   table.insert(queue, self)
   local _ <close> = setmetatable({}, { __close = function() remove(queue, self) end })
-  local worker <const>, position <const>, ms <const> = catch(self, how)
+  local worker <const>, position <const>, ms <const>, is_holder <const> = catch(self, how)
   if not worker then return end
   local record <const> = {
     worker = worker.name, how = how, ms = ms, from = cluster.world:now(), to = math.huge,
-    owner = cluster.run:current_owner(),
+    is_of_holder = is_holder, owner = cluster.run:current_owner(),
   }
   table.insert(excuses.of(cluster).stalls, record)
   local _ <close> = scenario_clock.stop(cluster.world)
