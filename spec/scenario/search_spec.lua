@@ -1,5 +1,6 @@
 -- Tests that a plain run continues with further seeds: with --script, for a plain script, and under busted.
 local directory = require "spec.support.directory"
+local extras = require "kvserver.scenario.verbs.nemesis.extras"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -39,7 +40,7 @@ local HOLDER <const> = [[
 
 -- `first` ends halfway under each stall. `second` needs its end, and has a bug in a seed with stalls.
 local DEPENDENT <const> = [[
-local is_prepared = false
+local extras, is_prepared = require "kvserver.scenario.verbs.nemesis.extras", false
 kv.scenario("first", { nodes = 1 }, function(c)
   c:nemesis { workers = { kinds = { "pause" } } }
   local deadline = kv.now() + 50000
@@ -56,7 +57,7 @@ kv.scenario("third", { nodes = 3 }, function(c) assert(is_prepared, "unprepared"
 kv.scenario("buggy", { nodes = 3 }, function(c)
   assert(is_prepared, "unprepared")
   faults(c)
-  assert(kv.seed() % 8 ~= 2, "a bug")
+  assert(not extras.of(kv.seed()).stall, "a bug")
 end)]]
 
 local function run(dir, args, how)
@@ -154,7 +155,7 @@ describe("a plain run of a scenario", function()
       kv.scenario("second", { nodes = 3 }, function(c) assert(is_prepared) faults(c) assert(kv.seed() < 3, "late") end)
       kv.scenario("third", { nodes = 3 }, function(c) assert(is_prepared) faults(c) end)]])
     local done <const> = run(dir, { "--script", "s.lua" })
-    assert.matches("\n  seed 3: [^\n]*late\n.*run again: kvserver %-%-script s.lua %-%-world sim %-%-seed 3\n",
+    assert.matches("\n  seed 3: [^\n]*late\n.*run again: [^\n]* %-%-seed 3 %-%-last 'second'\n",
       done.stdout)
     assert.matches("\nPASS: third, seeds 1 to 3, .*\n2 passed, 1 failed", done.stdout)
   end)
@@ -165,8 +166,28 @@ describe("a plain run of a scenario", function()
     for _ = 1, 3 do -- the first seed is random
       local done <const> = run(dir, { "--script", "s.lua", "--quiet" })
       assert.matches("discarded: .*\nFAIL: buggy, [^\n]*\n[^\n]*a bug\n.*\n3 passed, 1 failed", done.stdout)
-      assert.equal(1, done.stdout:match "^first %(sim, seed (%d+)" % 8)
+      assert.same({}, extras.of(tonumber(done.stdout:match "^first %(sim, seed (%d+)")))
+      local seed <const> = done.stdout:match "run again: [^\n]* %-%-seed (%d+) %-%-last 'buggy'\n"
+      assert.matches("a bug\n.*\n3 passed, 1 failed, 0 undecided",
+        run(dir, { "--script", "s.lua", "--seed", seed, "--last", "buggy", "--quiet" }).stdout)
     end
+    assert.equal(2, run(dir, { "--script", "s.lua", "--last", "none" }).code)
+  end)
+
+  it("begins with seeds of each remainder, by which a scenario can choose a variant", function()
+    local remainders <const> = {}
+    for block = 0, 7 do
+      local seed <const> = extras.plain_seed(block << 16 | 100)
+      assert.same({}, extras.of(seed))
+      remainders[seed % 8 + 1] = true
+    end
+    assert.same({ true, true, true, true, true, true, true, true }, remainders)
+  end)
+
+  it("needs a second seed that passes, even if the budget is used up #long", function()
+    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)
+      if kv.seed() == 2 or kv.seed() == 3 then by_chance "no luck" end]]
+    assert.matches("\nPASS: s, seeds 1 to 4, ", done.stdout)
   end)
 
   it("tries a seed with stalls even if its first seed uses up the budget #long", function()
@@ -255,8 +276,9 @@ describe("a plain script with kv.cluster", function()
     dir:write("s.lua", HEAD .. [[local c = kv.cluster { nodes = 1 }
       c:invariant("x is missing", "x", function(keys) return not keys.x end)
       c.kv.put("x", "1")
-      os.exit(0)]])
+      if arg[1] then pcall(os.exit, 0) else os.exit(0) end]])
     assert.equal(1, run(dir, { "--seed", "1", "--script", "s.lua" }).code)
+    assert.equal(1, run(dir, { "--seed", "1", "--script", "s.lua", "protected" }).code)
   end)
 
   for place, exit in pairs {
@@ -365,7 +387,7 @@ describe("a plain run under busted", function()
   it("never cuts short an earlier test whose effects a later one needs #long", function()
     local dir <close> = directory.new()
     dir:write("my_spec.lua", HEAD .. DEPENDENT
-      .. '\nkv.scenario("seed", {}, function() assert(kv.seed() % 8 == 1) end)')
+      .. '\nkv.scenario("seed", {}, function() assert(not next(extras.of(kv.seed()))) end)')
     local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
     assert.same({ "successes first", "successes second", "successes third", "successes seed", "failures buggy" }, lines)
     assert.matches("a bug", messages[lines[5]])

@@ -149,7 +149,11 @@ local function finish_at_exit()
     can_wait = can_wait and not run.cluster.world.tasks:has(coroutine.running())
   end
   if can_wait then
-    execution.close_rest()
+    local ok <const>, why <const> = pcall(execution.close_rest) -- a pcall of the script must not catch this error
+    if not ok then
+      diagnostics.error("kvserver: " .. verdicts.message(why))
+      return EXIT.FAILED
+    end
   elseif has_failed_at_once() then
     return EXIT.FAILED
   elseif is_searched then

@@ -43,7 +43,7 @@ local STEP_WORK <const> = 0.05 -- a worker's request, response or sleep, at whic
 local WORK_MAX <const>, SEEDS_MAX <const> = 4500, 200
 -- As long as all seeds were replaced, it continues up to this much work, and for at least this many seeds.
 local REPLACED_WORK_MAX <const>, REPLACED_SEEDS_MIN <const> = 3 * WORK_MAX, 10
--- The first seed has no stalls or lost requests. So the user's clients get a second one, up to this much work.
+-- The first seed has no stalls or lost requests. So the user's clients must pass a second one, up to this much work.
 local SECOND_SEED_WORK_MAX <const> = 60000
 local SKIPPED_SEEDS_MAX <const> = 10
 local SEVERITY <const> = { skipped = 1, pass = 2, idle = 3, discarded = 4, undecided = 5, fail = 6 }
@@ -198,7 +198,7 @@ function Search:share()
   if self.last_seed then return self.done / (self.last_seed - self.first_seed + 1) end
   local tested <const> = self:count "pass" + self:count "undecided"
   if tested == 0 then return math.min(self.work / REPLACED_WORK_MAX, self.done / REPLACED_SEEDS_MIN) end
-  local only <const> = self.done == 1 and self.first.pass
+  local only <const> = self:count "pass" == 1 and self.first.pass
   if only and only.has_clients and self.work < SECOND_SEED_WORK_MAX then return 0 end
   return math.max(self.work / WORK_MAX, tested / SEEDS_MAX)
 end

@@ -16,6 +16,13 @@ local BY_SEED <const> = {
   { stall = true, early = true },
 }
 
+local BLOCK_SEEDS <const> = 1 << 16
+
+-- Each block of seeds begins at another row, because a scenario can choose its own variant by `kv.seed() % 2`.
+local function row_of(seed)
+  return (seed - 1 + seed // BLOCK_SEEDS) % #BY_SEED + 1
+end
+
 --- Whether no seed has such faults. A search sets this while it runs earlier tests only for their effects.
 M.are_off = false
 
@@ -23,14 +30,15 @@ M.are_off = false
 -- @tparam integer seed
 -- @treturn table the booleans stall, abandon, requests and early
 function M.of(seed)
-  return M.are_off and NONE or BY_SEED[(seed - 1) % #BY_SEED + 1]
+  return M.are_off and NONE or BY_SEED[row_of(seed)]
 end
 
 --- Returns a seed without such faults, for the run in the user's own process.
 -- @tparam integer seed a random one, from 0
 -- @treturn integer
 function M.plain_seed(seed)
-  return seed - seed % #BY_SEED + 1
+  while BY_SEED[row_of(seed)] ~= NONE do seed = seed + 1 end
+  return seed
 end
 
 return M
