@@ -91,6 +91,32 @@ describe("a stall", function()
     end, contend).verdict)
   end)
 
+  it("discards no failure of a holder although a rival's attempt has an unknown outcome #long", function()
+    local result <const> = under("stall_worker", function(c)
+      local function take(name)
+        return c:connect():put("hold", name, { if_none_match = "*", ttl = "5s" })
+      end
+      local holder <const> = c:worker("holder", function()
+        assert(take "holder".ok)
+        kv.sleep "1s"
+        kv.now()
+        write_often(c)
+        error("a bug at " .. os.time())
+      end)
+      c:worker("rival", function()
+        kv.sleep "100ms"
+        c:fault { kind = "slow", lasts = "3s", key = "hold" }
+        take "rival"
+        assert(take "rival".ok)
+      end)
+      kv.sleep "500ms"
+      c:nemesis(PAUSES)
+      holder:join()
+    end)
+    assert.matches("a bug at .*holder was stalled", result.why)
+    assert.equal("fail", result.verdict)
+  end)
+
   it("discards a failure while the workers are frozen, even after an earlier takeover #long", function()
     local faults <const> = {}
     for i = 1, 2 do faults[i] = { at = 0, name = "stall_worker", lasts = 500, seed = 1, nemesis = 1 } end

@@ -75,6 +75,13 @@ local function is_lease(cluster, write)
   return is_conditional
 end
 
+local function has_had_lease(cluster, worker)
+  for _, op in ipairs(cluster.history) do
+    if op.sent_by == worker.name and op.key and excuses.is_expiring(op) and is_lease(cluster, op) then return true end
+  end
+  return false
+end
+
 -- The TTL of data tells how long its author expects the run to take, so a stall must not use it up.
 -- Returns the first key that it would endanger, or nil.
 local function find_endangered(data, now, ms)
@@ -87,7 +94,7 @@ local function find_endangered(data, now, ms)
   return first
 end
 
--- Returns the longest lease or timeout of a worker that a stall can outlast, or nil; and whether it has a lease.
+-- Returns the longest lease or timeout of a worker that a stall can outlast, or nil.
 local function length_of(cluster, worker, how)
   local ttls <const>, data <const> = {}, renewals.find(cluster)
   for _, write in next, find_expiring(cluster.history) do
@@ -97,7 +104,6 @@ local function length_of(cluster, worker, how)
       for ms in next, write.ttl_ms and { [write.ttl_ms] = true } or worker.lease_ttls do ttls[ms] = true end
     end
   end
-  local is_holder <const> = next(ttls) ~= nil
   if how == "stalled" and groups.is_timed(cluster.world) then ttls[TIMEOUTS_MS] = true end
   local longest, refused, endangered = 0, 0, nil
   for ms in next, ttls do
@@ -107,7 +113,7 @@ local function length_of(cluster, worker, how)
     if is_allowed and not key then longest = math.max(longest, ms) end
   end
   if how == "stalled" and refused > longest then workers.of(cluster).spots:note_short_stall(refused, endangered) end
-  return longest > 0 and longest + MARGIN_MS or nil, is_holder
+  return longest > 0 and longest + MARGIN_MS or nil
 end
 
 -- ---- the faults ----
@@ -119,17 +125,17 @@ local function remove(list, item)
 end
 
 -- Waits for the turn of this fault, and holds a worker at a suitable step. Returns the worker, its position and the
--- results of length_of; or nil if there is none.
+-- length of the stall; or nil if there is none.
 local function catch(self, how)
   local all <const>, clock <const> = workers.of(self.cluster), scenario_clock.of(self.cluster.world)
-  local caught, position, life, ms, is_holder
+  local caught, position, life, ms
   local counted <const>, places = {}, nil -- when this fault has counted each point, and how many more it awaits
   local function trap(point, _, locate)
     if caught or all.stalls[1] ~= self or point.is_stalled then return end
     if clock.stopped_ms - self.cluster.world.skipped_ms >= TOTAL_MS then return end
     if point.role == "other" or point.role == "written" and how == "stalled" then return end
     if point.misses_count and self.random(point.misses_count) > TRIES then return end -- the history can be long
-    ms, is_holder = length_of(self.cluster, point.worker, how)
+    ms = length_of(self.cluster, point.worker, how)
     if not ms then point.misses_count = (point.misses_count or 0) + 1 end
     if not ms or not workers.can_hit(point.worker, how == "down" and "killed" or "paused") then return end
     -- The others can finish all work during the first stall, so that one must also reach the later writes.
@@ -149,7 +155,7 @@ local function catch(self, how)
   shared.wait(self, PATIENCE_MS, clock)
   remove(all.traps, trap)
   if not caught or life.is_killed then return nil end
-  return caught, position, ms, is_holder
+  return caught, position, ms
 end
 
 -- Lets `ms` pass under a leader, because TTLs stand still during an election. `on_step` gets the end of each wait.
@@ -235,11 +241,11 @@ local function stall(self, how)
   local cluster <const>, queue <const> = self.cluster, workers.of(self.cluster).stalls
   table.insert(queue, self)
   local _ <close> = setmetatable({}, { __close = function() remove(queue, self) end })
-  local worker <const>, position <const>, ms <const>, is_holder <const> = catch(self, how)
+  local worker <const>, position <const>, ms <const> = catch(self, how)
   if not worker then return end
   local record <const> = {
     worker = worker.name, how = how, ms = ms, from = cluster.world:now(), to = math.huge,
-    is_of_holder = is_holder, owner = cluster.run:current_owner(),
+    is_of_holder = has_had_lease(cluster, worker), owner = cluster.run:current_owner(),
   }
   table.insert(excuses.of(cluster).stalls, record)
   local _ <close> = scenario_clock.stop(cluster.world)
