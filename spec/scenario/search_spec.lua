@@ -171,7 +171,8 @@ describe("a plain run of a scenario", function()
       assert.matches("a bug\n.*\n3 passed, 1 failed, 0 undecided",
         run(dir, { "--script", "s.lua", "--seed", seed, "--last", "buggy", "--quiet" }).stdout)
     end
-    assert.equal(2, run(dir, { "--script", "s.lua", "--last", "none" }).code)
+    assert.equal(2, run(dir, { "--script", "s.lua", "--seed", "1", "--last", "none" }).code)
+    assert.equal(2, run(dir, { "--script", "s.lua", "--last", "buggy" }).code)
   end)
 
   it("begins with seeds of each remainder, by which a scenario can choose a variant", function()

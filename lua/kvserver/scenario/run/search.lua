@@ -199,7 +199,8 @@ function Search:share()
   local tested <const> = self:count "pass" + self:count "undecided"
   if tested == 0 then return math.min(self.work / REPLACED_WORK_MAX, self.done / REPLACED_SEEDS_MIN) end
   local only <const> = self:count "pass" == 1 and self.first.pass
-  if only and only.has_clients and self.work < SECOND_SEED_WORK_MAX then return 0 end
+  local may_go_on <const> = self.work < SECOND_SEED_WORK_MAX and self.done < REPLACED_SEEDS_MIN
+  if only and only.has_clients and may_go_on then return 0 end
   return math.max(self.work / WORK_MAX, tested / SEEDS_MAX)
 end
 
