@@ -95,6 +95,19 @@ describe("kvserver --test", function()
     test(2, { "--same-data", "--no-same-data" }, VISIT)
   end)
 
+  it("runs a program without its single fault only if it has succeeded #long", function()
+    local script <const> = [[echo >>runs; curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]
+    test(1, { "--fault", "503:1" }, script)
+    test(0, { "--fault", "503:1", "--allow-exit", "22" }, script)
+    assert.equal("\n\n", dir:read "runs")
+  end)
+
+  it("repeats the failure of a program that has its own code for a success #long", function()
+    local script <const> = VISIT .. "; exit 2"
+    assert.matches("run again: [^\n]* %-%-same%-data ", test(1, { "--for", "10m", "--allow-exit", "2" }, script))
+    test(1, { "--fault", "lose_response:1", "--allow-exit", "2", "--same-data" }, script)
+  end)
+
   it("judges a single fault only by the exit code if it is no success #long", function()
     test(1, { "--fault", "503:1" }, VISIT .. "; exit 1")
     local needs_fault <const> = [[! curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]

@@ -113,7 +113,8 @@ local function read(list)
   if options.same_data and options.no_same_data then
     arguments.fail("--same-data and --no-same-data: expected only one of them", help())
   end
-  options.same_data = options.same_data or not (options.no_same_data or options.check)
+  options.compares_by_default = not (options.same_data or options.no_same_data or options.check)
+  options.same_data = options.same_data or options.compares_by_default
   options.retry = options.retry or options.kill or options.restart_after ~= nil
   options["for"], options.limit = options["for"] or FOR, options.timeout or LIMIT
   options.extra_jobs = options.jobs and 0 or EXTRA_JOBS
@@ -206,12 +207,15 @@ local function run_aloud(options, signal)
   local usual <const> = pool:run({}, options.limit, function() return signal.code ~= nil end)
   pool:close()
   if not usual then return result end
-  options.expected = { entries = usual.data or {}, prefixes = {} }
+  options.usual_data = usual.data or {}
   return run_aloud(options, signal)
 end
 
 -- Does the run for --fault, and compares its data. The runs without faults take place in a worker, and print nothing.
+-- A program can hang without its fault. So by default they only follow a run in which it has succeeded.
 local function run_compared(options, signal)
+  local first <const> = options.compares_by_default and run_aloud(options, signal)
+  if first and (first.verdict ~= "pass" or not first.data) then return first end
   local pool <close> = workers.new(options)
   local baseline, why
   baseline = data.baseline(function()
@@ -219,14 +223,21 @@ local function run_compared(options, signal)
     if result and result.data then baseline:add(result.data, result.ending.code) end
     why = result and result.why
   end, BASELINE_MS)
-  for _ = 1, 2 do baseline.run() end
-  local result <const> = baseline:judge(function(expected)
+  baseline.run()
+  if baseline.expected and not first then baseline.run() end
+  local function discard(result, reason)
+    if result.kept and not options.report then files.remove_tree(result.kept) end
+    print(reason .. "; the run is repeated")
+  end
+  local result = first
+  if first and baseline.expected and baseline:confirm(data.compare(baseline.expected, first.data) or {})[1] then
+    discard(first, "the data differs from that without faults")
+    result = nil
+  end
+  result = result or baseline:judge(function(expected)
     options.expected = expected
     return run_aloud(options, signal)
-  end, function(result)
-    if not options.report then files.remove_tree(result.kept) end
-    print "a part of the data differs even without faults; the run is repeated"
-  end)
+  end, function(other) discard(other, "a part of the data differs even without faults") end)
   pool:close()
   if result.verdict == "pass" and not baseline.expected then
     result.verdict = "undecided"

@@ -57,7 +57,8 @@ function M.arguments(options, list, timeout)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
   if options.retry then arguments[#arguments + 1] = options.kill and "--kill" or "--retry" end
   add("--restart-after", options.restart_after)
-  if options.same_data and options.check then arguments[#arguments + 1] = "--same-data" end
+  local has_own_code <const> = options.expected and options.expected.code ~= 0 -- by default, only 0 is compared
+  if options.same_data and (options.check or has_own_code) then arguments[#arguments + 1] = "--same-data" end
   if not (options.same_data or options.check) then arguments[#arguments + 1] = "--no-same-data" end
   if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
@@ -190,7 +191,7 @@ end
 -- A lost update needs no second run: no clock can stop a write that is already on its way.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
 -- kvserver.scenario.test.spec, `limit` (the time for each command), in a worker `ports` (reserved ones), and
--- optionally `expected` (kvserver.scenario.test.data)
+-- optionally `expected` (kvserver.scenario.test.data), or `usual_data`: that of one run without faults
 -- @tparam[opt] function listener gets each line of the run
 -- @treturn table the result of kvserver.scenario.run.execution, and:
 --
@@ -199,9 +200,9 @@ end
 --   has_fault   whether a fault had happened before the verdict
 --   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
 --   guess       if the restart time was guessed and can matter: this time as `ms`, and a `key` that had a TTL
---   data        in a worker, what a run without faults has left (kvserver.scenario.test.data)
+--   data        what a run has left that is not compared (kvserver.scenario.test.data)
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
---   needs_expected   outside a worker: the run was abandoned, and must be repeated with `expected`
+--   needs_expected   outside a worker: the run was abandoned, and must be repeated with `usual_data`
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
 --                    "data" for --same-data; "kill" if a fault has killed COMMAND, and the run has passed
