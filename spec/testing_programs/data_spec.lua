@@ -95,17 +95,18 @@ describe("kvserver --test", function()
     test(2, { "--same-data", "--no-same-data" }, VISIT)
   end)
 
-  it("runs a program without its single fault only if it has succeeded #long", function()
-    local script <const> = [[echo >>runs; curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]
-    test(1, { "--fault", "503:1" }, script)
-    test(0, { "--fault", "503:1", "--allow-exit", "22" }, script)
-    assert.equal("\n\n", dir:read "runs")
+  it("runs a program without its single fault only if it has passed #long", function()
+    test(1, { "--fault", "503:1" }, [[echo >>runs; curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
+    assert.equal("\n", dir:read "runs")
   end)
 
-  it("repeats the failure of a program that has its own code for a success #long", function()
-    local script <const> = VISIT .. "; exit 2"
-    assert.matches("run again: [^\n]* %-%-same%-data ", test(1, { "--for", "10m", "--allow-exit", "2" }, script))
-    test(1, { "--fault", "lose_response:1", "--allow-exit", "2", "--same-data" }, script)
+  it("compares the data of a program that has its own code for a success #long", function()
+    test(1, { "--fault", "lose_response:1", "--allow-exit", "2" }, VISIT .. "; exit 2")
+  end)
+
+  it("is undecided if only the first of two runs with the fault leaves other data #long", function()
+    local script <const> = "test -e ran || send x?raw -X PUT -d 1; touch ran; " .. VISIT .. " -H 'Idempotency-Key: k'"
+    assert.matches("UNDECIDED: only the first of two runs .*\n  x is 1", test(3, { "--fault", "503:1" }, script))
   end)
 
   it("judges a single fault only by the exit code if it is no success #long", function()

@@ -113,8 +113,7 @@ local function read(list)
   if options.same_data and options.no_same_data then
     arguments.fail("--same-data and --no-same-data: expected only one of them", help())
   end
-  options.compares_by_default = not (options.same_data or options.no_same_data or options.check)
-  options.same_data = options.same_data or options.compares_by_default
+  options.same_data = options.same_data or not (options.no_same_data or options.check)
   options.retry = options.retry or options.kill or options.restart_after ~= nil
   options["for"], options.limit = options["for"] or FOR, options.timeout or LIMIT
   options.extra_jobs = options.jobs and 0 or EXTRA_JOBS
@@ -211,11 +210,16 @@ local function run_aloud(options, signal)
   return run_aloud(options, signal)
 end
 
+local function undecide(result, why)
+  result.verdict, result.why = "undecided", why
+  return result
+end
+
 -- Does the run for --fault, and compares its data. The runs without faults take place in a worker, and print nothing.
--- A program can hang without its fault. So by default they only follow a run in which it has succeeded.
+-- A program can hang without its fault. So they only follow a run that has passed, and a difference repeats that run.
 local function run_compared(options, signal)
-  local first <const> = options.compares_by_default and run_aloud(options, signal)
-  if first and (first.verdict ~= "pass" or not first.data) then return first end
+  local first <const> = run_aloud(options, signal)
+  if first.verdict ~= "pass" or not first.data then return first end
   local pool <close> = workers.new(options)
   local baseline, why
   baseline = data.baseline(function()
@@ -224,27 +228,31 @@ local function run_compared(options, signal)
     why = result and result.why
   end, BASELINE_MS)
   baseline.run()
-  if baseline.expected and not first then baseline.run() end
+  local expected <const> = baseline.expected
+  local is_success <const> = first.data_code == 0 or expected and first.data_code == expected.code
+  local differences <const> = expected and is_success and baseline:confirm(data.compare(expected, first.data) or {})
   local function discard(result, reason)
     if result.kept and not options.report then files.remove_tree(result.kept) end
     print(reason .. "; the run is repeated")
   end
-  local result = first
-  if first and baseline.expected and baseline:confirm(data.compare(baseline.expected, first.data) or {})[1] then
+  local again
+  if differences and differences[1] and not signal.code then
     discard(first, "the data differs from that without faults")
-    result = nil
+    again = baseline:judge(function(latest)
+      options.expected = latest
+      return not signal.code and run_aloud(options, signal) or nil
+    end, function(result) discard(result, "a part of the data differs even without faults") end)
   end
-  result = result or baseline:judge(function(expected)
-    options.expected = expected
-    return run_aloud(options, signal)
-  end, function(other) discard(other, "a part of the data differs even without faults") end)
   pool:close()
-  if result.verdict == "pass" and not baseline.expected then
-    result.verdict = "undecided"
-    result.why = ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
-      summary.WITHOUT_DATA)
+  if again and again.verdict ~= "pass" then return again end
+  if signal.code then return undecide(first, "the data was not compared") end
+  if again then
+    return undecide(again, "only the first of two runs has left other data:\n  "
+      .. table.concat(data.lines(differences), "\n  "))
   end
-  return result
+  if expected or not is_success then return first end
+  return undecide(first, ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
+    summary.WITHOUT_DATA))
 end
 
 local function run_with_fault(options)

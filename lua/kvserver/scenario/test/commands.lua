@@ -350,13 +350,14 @@ local function run_check(self, last)
   fail(self, "check", check)
 end
 
--- After a success, compares the data of a run with a fault, or keeps it if there is nothing to compare it with yet.
+-- Compares the data of a run with a fault after a success, or keeps it if there is nothing to compare it with yet.
 -- A program can have its own code for a success, such as "something was changed".
 local function look_at_data(self, code)
   local options <const>, expected <const> = self.options, self.options.expected
   local is_usual <const> = options.worker and not options.fault[1].kind
   local is_success <const> = code == 0 or expected and code == expected.code
-  if not (is_usual or (expected or options.same_data) and self.has_fault and is_success) then return end
+  local is_wanted <const> = expected and is_success or not expected and options.same_data
+  if not (is_usual or self.has_fault and is_wanted) then return end
   self.world:wait_until(function()
     for _, program in ipairs(self.started) do
       if faults.of(self.cluster):has_request_of(program) then return false end
@@ -366,7 +367,7 @@ local function look_at_data(self, code)
   local found <const>, why <const> = data.read(self.cluster)
   if not found then return options.same_data and execution.undecided(UNREADABLE:format(why)) end
   if is_usual or not expected then
-    self.data = found
+    self.data, self.data_code = found, code
     return
   end
   self.differences = data.compare(expected, found)

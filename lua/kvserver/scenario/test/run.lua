@@ -57,8 +57,7 @@ function M.arguments(options, list, timeout)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
   if options.retry then arguments[#arguments + 1] = options.kill and "--kill" or "--retry" end
   add("--restart-after", options.restart_after)
-  local has_own_code <const> = options.expected and options.expected.code ~= 0 -- by default, only 0 is compared
-  if options.same_data and (options.check or has_own_code) then arguments[#arguments + 1] = "--same-data" end
+  if options.same_data and options.check then arguments[#arguments + 1] = "--same-data" end
   if not (options.same_data or options.check) then arguments[#arguments + 1] = "--no-same-data" end
   if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
@@ -176,6 +175,7 @@ local function play(options, listener, is_real_time)
   })
   result.ending, result.has_fault, result.guess = run.ending, run.has_fault, run.guess
   result.data, result.differences, result.needs_expected = run.data, run.differences, run.needs_expected
+  result.data_code = run.data_code
   local happened <const> = result.cluster and result.cluster.faults or {}
   result.has_skipped_time, result.has_lost_update = happened.has_skipped_time, happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
@@ -201,6 +201,7 @@ end
 --   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
 --   guess       if the restart time was guessed and can matter: this time as `ms`, and a `key` that had a TTL
 --   data        what a run has left that is not compared (kvserver.scenario.test.data)
+--   data_code   with `data`, the exit code of COMMAND or of its retry
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
 --   needs_expected   outside a worker: the run was abandoned, and must be repeated with `usual_data`
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
