@@ -242,7 +242,8 @@ describe("a run of kvserver --test", function()
   end)
 
   it("gives faults to a daemon, and fails at once if the daemon fails", function()
-    has(run(1, "lose_response:1", { "--daemon", "true", "--daemon", PUT .. " || exit 7" }, "sleep 1000"),
+    local options <const> = { "--no-same-data", "--daemon", "true", "--daemon", PUT .. " || exit 7" }
+    has(run(1, "lose_response:1", options, "sleep 1000"),
       "FAIL: daemon: " .. LOST .. "; then daemon exited with 7")
     has(run(1, "none", { "--daemon", "false", "--allow-exit", "1" }, "sleep 1000"), "FAIL: false exited with 1")
   end)

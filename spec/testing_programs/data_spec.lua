@@ -95,18 +95,13 @@ describe("kvserver --test", function()
     test(2, { "--same-data", "--no-same-data" }, VISIT)
   end)
 
-  it("runs a program without its single fault only if it has passed #long", function()
-    test(1, { "--fault", "503:1" }, [[echo >>runs; curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
-    assert.equal("\n", dir:read "runs")
+  it("tries a program without its single fault only once if it fails there #long", function()
+    test(1, { "--fault", "503:1" }, "echo >>runs; " .. VISIT .. "; exit 1")
+    assert.equal("\n\n", dir:read "runs")
   end)
 
   it("compares the data of a program that has its own code for a success #long", function()
     test(1, { "--fault", "lose_response:1", "--allow-exit", "2" }, VISIT .. "; exit 2")
-  end)
-
-  it("is undecided if only the first of two runs with the fault leaves other data #long", function()
-    local script <const> = "test -e ran || send x?raw -X PUT -d 1; touch ran; " .. VISIT .. " -H 'Idempotency-Key: k'"
-    assert.matches("UNDECIDED: only the first of two runs .*\n  x is 1", test(3, { "--fault", "503:1" }, script))
   end)
 
   it("judges a single fault only by the exit code if it is no success #long", function()

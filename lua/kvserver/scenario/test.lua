@@ -206,20 +206,12 @@ local function run_aloud(options, signal)
   local usual <const> = pool:run({}, options.limit, function() return signal.code ~= nil end)
   pool:close()
   if not usual then return result end
-  options.usual_data = usual.data or {}
+  options.expected = { entries = usual.data or {}, prefixes = {} }
   return run_aloud(options, signal)
 end
 
-local function undecide(result, why)
-  result.verdict, result.why = "undecided", why
-  return result
-end
-
 -- Does the run for --fault, and compares its data. The runs without faults take place in a worker, and print nothing.
--- A program can hang without its fault. So they only follow a run that has passed, and a difference repeats that run.
 local function run_compared(options, signal)
-  local first <const> = run_aloud(options, signal)
-  if first.verdict ~= "pass" or not first.data then return first end
   local pool <close> = workers.new(options)
   local baseline, why
   baseline = data.baseline(function()
@@ -228,31 +220,21 @@ local function run_compared(options, signal)
     why = result and result.why
   end, BASELINE_MS)
   baseline.run()
-  local expected <const> = baseline.expected
-  local is_success <const> = first.data_code == 0 or expected and first.data_code == expected.code
-  local differences <const> = expected and is_success and baseline:confirm(data.compare(expected, first.data) or {})
-  local function discard(result, reason)
-    if result.kept and not options.report then files.remove_tree(result.kept) end
-    print(reason .. "; the run is repeated")
-  end
-  local again
-  if differences and differences[1] and not signal.code then
-    discard(first, "the data differs from that without faults")
-    again = baseline:judge(function(latest)
-      options.expected = latest
-      return not signal.code and run_aloud(options, signal) or nil
-    end, function(result) discard(result, "a part of the data differs even without faults") end)
-  end
+  if baseline.expected then baseline.run() end -- a program that hangs without its fault must not do so twice
+  local result <const> = baseline:judge(function(expected)
+    options.expected = expected
+    return run_aloud(options, signal)
+  end, function(result)
+    if not options.report then files.remove_tree(result.kept) end
+    print "a part of the data differs even without faults; the run is repeated"
+  end)
   pool:close()
-  if again and again.verdict ~= "pass" then return again end
-  if signal.code then return undecide(first, "the data was not compared") end
-  if again then
-    return undecide(again, "only the first of two runs has left other data:\n  "
-      .. table.concat(data.lines(differences), "\n  "))
+  if result.verdict == "pass" and not baseline.expected then
+    result.verdict = "undecided"
+    result.why = ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
+      summary.WITHOUT_DATA)
   end
-  if expected or not is_success then return first end
-  return undecide(first, ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
-    summary.WITHOUT_DATA))
+  return result
 end
 
 local function run_with_fault(options)

@@ -278,14 +278,14 @@ end
 -- Otherwise it holds data, such as a deduplication marker, which the retry must still find.
 local function is_lock(self, lease)
   if lease.lasts_ms <= MARKER_MS then return true end
-  local entries <const> = self.options.expected and self.options.expected.entries or self.options.usual_data
-  if not entries then
+  local expected <const> = self.options.expected
+  if not expected then
     if self.options.worker then return true end
     self.needs_expected = true
     failure.raise { skipped = "a long lease needs a run without faults" }
   end
   for key, put in pairs(lease.keys) do
-    local usual <const> = entries[key] or {}
+    local usual <const> = expected.entries[key] or {}
     if put.lock or not usual.expires then return true end
     if usual.is_rewritten and is_still_claimed(self, key, usual) then return true end
   end
@@ -350,14 +350,12 @@ local function run_check(self, last)
   fail(self, "check", check)
 end
 
--- Compares the data of a run with a fault after a success, or keeps it if there is nothing to compare it with yet.
--- A program can have its own code for a success, such as "something was changed".
+-- After a success, keeps the data of a run without faults, or compares that of another run. A program can have its own
+-- code for a success, such as "something was changed".
 local function look_at_data(self, code)
   local options <const>, expected <const> = self.options, self.options.expected
   local is_usual <const> = options.worker and not options.fault[1].kind
-  local is_success <const> = code == 0 or expected and code == expected.code
-  local is_wanted <const> = expected and is_success or not expected and options.same_data
-  if not (is_usual or self.has_fault and is_wanted) then return end
+  if not (is_usual or expected and self.has_fault and (code == 0 or code == expected.code)) then return end
   self.world:wait_until(function()
     for _, program in ipairs(self.started) do
       if faults.of(self.cluster):has_request_of(program) then return false end
@@ -366,11 +364,7 @@ local function look_at_data(self, code)
   end, LATE_WRITES_MS)
   local found <const>, why <const> = data.read(self.cluster)
   if not found then return options.same_data and execution.undecided(UNREADABLE:format(why)) end
-  if is_usual or not expected then
-    self.data, self.data_code = found, code
-    return
-  end
-  self.differences = data.compare(expected, found)
+  self.data, self.differences = is_usual and found or nil, not is_usual and data.compare(expected, found) or nil
   if not (self.differences and options.same_data) then return end
   local lines <const>, story <const> = data.lines(self.differences), story_of(self)
   self.ending.kind, self.ending.output = "data", lines[1]

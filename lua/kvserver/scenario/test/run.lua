@@ -175,7 +175,6 @@ local function play(options, listener, is_real_time)
   })
   result.ending, result.has_fault, result.guess = run.ending, run.has_fault, run.guess
   result.data, result.differences, result.needs_expected = run.data, run.differences, run.needs_expected
-  result.data_code = run.data_code
   local happened <const> = result.cluster and result.cluster.faults or {}
   result.has_skipped_time, result.has_lost_update = happened.has_skipped_time, happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
@@ -191,7 +190,7 @@ end
 -- A lost update needs no second run: no clock can stop a write that is already on its way.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
 -- kvserver.scenario.test.spec, `limit` (the time for each command), in a worker `ports` (reserved ones), and
--- optionally `expected` (kvserver.scenario.test.data), or `usual_data`: that of one run without faults
+-- optionally `expected` (kvserver.scenario.test.data)
 -- @tparam[opt] function listener gets each line of the run
 -- @treturn table the result of kvserver.scenario.run.execution, and:
 --
@@ -200,10 +199,9 @@ end
 --   has_fault   whether a fault had happened before the verdict
 --   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
 --   guess       if the restart time was guessed and can matter: this time as `ms`, and a `key` that had a TTL
---   data        what a run has left that is not compared (kvserver.scenario.test.data)
---   data_code   with `data`, the exit code of COMMAND or of its retry
+--   data        in a worker, what a run without faults has left (kvserver.scenario.test.data)
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
---   needs_expected   outside a worker: the run was abandoned, and must be repeated with `usual_data`
+--   needs_expected   outside a worker: the run was abandoned, and must be repeated with `expected`
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
 --                    "data" for --same-data; "kill" if a fault has killed COMMAND, and the run has passed
