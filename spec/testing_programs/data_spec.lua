@@ -104,6 +104,13 @@ describe("kvserver --test", function()
     test(1, { "--fault", "lose_response:1", "--allow-exit", "2" }, VISIT .. "; exit 2")
   end)
 
+  it("is undecided if a program that leaves a long lease fails without its single fault #long", function()
+    local script <const> = [[test -e $TMPDIR/once && exit 0; touch $TMPDIR/once; send "d?raw" -X PUT -d 1
+      send "lock?raw&ttl=400s" -X PUT -H "If-None-Match: *" -d 1; exit 1]]
+    assert.matches("a long lease is left.*UNDECIDED: no run without faults",
+      test(3, { "--kill", "--fault", "kill_program:2" }, script))
+  end)
+
   it("judges a single fault only by the exit code if it is no success #long", function()
     test(1, { "--fault", "503:1" }, VISIT .. "; exit 1")
     local needs_fault <const> = [[! curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]

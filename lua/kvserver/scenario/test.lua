@@ -206,7 +206,7 @@ local function run_aloud(options, signal)
   local usual <const> = pool:run({}, options.limit, function() return signal.code ~= nil end)
   pool:close()
   if not usual then return result end
-  options.expected = { entries = usual.data or {}, prefixes = {} }
+  options.usual_data = usual.data or {}
   return run_aloud(options, signal)
 end
 

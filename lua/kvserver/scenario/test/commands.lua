@@ -278,14 +278,14 @@ end
 -- Otherwise it holds data, such as a deduplication marker, which the retry must still find.
 local function is_lock(self, lease)
   if lease.lasts_ms <= MARKER_MS then return true end
-  local expected <const> = self.options.expected
-  if not expected then
+  local entries <const> = self.options.expected and self.options.expected.entries or self.options.usual_data
+  if not entries then
     if self.options.worker then return true end
     self.needs_expected = true
     failure.raise { skipped = "a long lease needs a run without faults" }
   end
   for key, put in pairs(lease.keys) do
-    local usual <const> = expected.entries[key] or {}
+    local usual <const> = entries[key] or {}
     if put.lock or not usual.expires then return true end
     if usual.is_rewritten and is_still_claimed(self, key, usual) then return true end
   end

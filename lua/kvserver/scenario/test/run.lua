@@ -190,7 +190,7 @@ end
 -- A lost update needs no second run: no clock can stop a write that is already on its way.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
 -- kvserver.scenario.test.spec, `limit` (the time for each command), in a worker `ports` (reserved ones), and
--- optionally `expected` (kvserver.scenario.test.data)
+-- optionally `expected` (kvserver.scenario.test.data), or `usual_data`: that of one run without faults
 -- @tparam[opt] function listener gets each line of the run
 -- @treturn table the result of kvserver.scenario.run.execution, and:
 --
@@ -201,7 +201,7 @@ end
 --   guess       if the restart time was guessed and can matter: this time as `ms`, and a `key` that had a TTL
 --   data        in a worker, what a run without faults has left (kvserver.scenario.test.data)
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
---   needs_expected   outside a worker: the run was abandoned, and must be repeated with `expected`
+--   needs_expected   outside a worker: the run was abandoned, and must be repeated with `usual_data`
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
 --                    "data" for --same-data; "kill" if a fault has killed COMMAND, and the run has passed
