@@ -1,11 +1,12 @@
---- CSV for imports and exports (RFC 4180), as spreadsheets save it:
+--- CSV for imports (RFC 4180), as spreadsheets save it:
 --
 --     key,value
 --     colour,red
 --     sum,'=1+1
 --
 -- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
--- text; an import removes it. An export has the columns value_base64, flags and ttl_ms only if a key needs them.
+-- text; an import removes it.
+local csv_writer = require "kvserver.admin.transfer.csv_writer"
 local json_formats = require "kvserver.admin.transfer.json_formats"
 local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
@@ -15,10 +16,7 @@ local values = require "kvserver.base.values"
 local M = {}
 
 local find <const>, byte <const> = string.find, string.byte
-local has_any <const>, utf8_valid <const> = types.has_any, types.utf8_valid
 local QUOTE <const>, APOSTROPHE <const>, HASH <const>, SPACE <const>, TAB <const> = byte("\"'# \t", 1, -1)
-local SPECIAL_STARTS <const> = {} -- the first bytes of formulas and comments
-for _, first in ipairs { byte("=+-@'# \v\f", 1, -1) } do SPECIAL_STARTS[first] = true end
 local SEPARATORS <const> = { ",", ";", "\t", "|" }
 local TITLE_LINES_MAX <const> = 100
 local HEADER_BYTES_MAX <const>, CELLS_MAX <const> = 1 << 20, 16384 -- a spreadsheet has no more columns
@@ -29,26 +27,8 @@ local NAMES <const> = {
   lease = "lease", expires_in_ms = "expires_in_ms",
 }
 
--- ---- formulas ----
-
--- Returns whether a spreadsheet would run a text as a formula, once the apostrophes before it are gone. A number with a
--- sign is harmless.
-local function is_formula(text)
-  if not find(text, "^'*%s*[=+%-@]") and not find(text, "^'*[\t\r]") then return false end
-  local after_digits <const> = text:match "^'*[+-]?%d+()" -- one pattern for the number would take quadratic time
-  return not (after_digits and find(text, "^%.?%d*$", after_digits))
-end
-
---- Puts an apostrophe before a text that a spreadsheet would run as a formula. A formula that already has apostrophes
--- gets one more, so that an import can always remove one.
--- @tparam string text
--- @treturn string
-function M.as_text(text)
-  return is_formula(text) and "'" .. text or text
-end
-
 local function from_text(cell)
-  return byte(cell) == APOSTROPHE and is_formula(cell) and cell:sub(2) or cell
+  return byte(cell) == APOSTROPHE and csv_writer.is_formula(cell) and cell:sub(2) or cell
 end
 
 -- ---- reading ----
@@ -240,48 +220,5 @@ function M.read(input, emit)
     end
   end
 end
-
--- ---- writing ----
-
--- Returns a cell; nil if the bytes are not text. Some spreadsheets also split at semicolons and tabs outside quotes.
-local function cell_text(text)
-  if not utf8_valid(text) then return nil end
-  local needs_quotes <const> = has_any(text, '",;\t\r\n') or byte(text, -1) == SPACE or text == "key"
-  local first <const> = byte(text)
-  if not needs_quotes and not SPECIAL_STARTS[first] then return text end
-  if find(text, "\0", 1, true) then return nil end
-  text = M.as_text(text)
-  return (needs_quotes or first == SPACE or first == HASH) and '"' .. text:gsub('"', '""') .. '"' or text
-end
-
-local HAS_NUL <const> = "a binary key has a NUL in this export, which a spreadsheet may drop"
-
--- Returns the cell of a key, and a warning.
-local function key_cell(key)
-  local cell <const> = cell_text(key)
-  if cell then return cell end
-  return '"' .. M.as_text(key):gsub('"', '""') .. '"', HAS_NUL
-end
-
--- Returns the format that has these further columns.
-local function writer(has_base64, has_flags, has_ttl)
-  local format <const> = { has_flags = true, has_ttl = true }
-  format.first = "key,value" .. (has_base64 and ",value_base64" or "") .. (has_flags and ",flags" or "")
-    .. (has_ttl and ",ttl_ms" or "") .. "\n"
-  function format.entry(key, value, flags, ttl_ms)
-    local cell = cell_text(value)
-    if not (cell or has_base64) or flags and not has_flags or ttl_ms and not has_ttl then
-      return nil, writer(has_base64 or not cell, has_flags or flags ~= nil, has_ttl or ttl_ms ~= nil)
-    end
-    if has_base64 then cell = cell and cell .. "," or "," .. cell_text(types.base64_encode(value)) end
-    if has_flags then cell = cell .. "," .. (flags or "") end
-    if has_ttl then cell = cell .. "," .. (ttl_ms or "") end
-    local name <const>, warning <const> = key_cell(key)
-    return name .. "," .. cell .. "\n", warning
-  end
-  return format
-end
-
-for name, field in pairs(writer()) do M[name] = field end
 
 return M

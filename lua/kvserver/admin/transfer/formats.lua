@@ -18,6 +18,7 @@
 --     has_flags, has_ttl   true: an export contains Consul's flags; the TTLs
 --     has_unique_keys      true: a repeated key is an error, even with the same value
 local csv = require "kvserver.admin.transfer.csv"
+local csv_writer = require "kvserver.admin.transfer.csv_writer"
 local env = require "kvserver.admin.transfer.env"
 local json = require "kvserver.json"
 local json_formats = require "kvserver.admin.transfer.json_formats"
@@ -34,7 +35,8 @@ local ERROR_BYTES_MAX <const> = 4096
 --- Maps the name of each format to the format.
 M.by_name = {
   jsonl = json_formats.jsonl, json = json_formats.json, tree = json_formats.tree, consul = json_formats.consul,
-  etcd = json_formats.etcd, csv = csv, env = env.dotenv, sh = env.sh,
+  etcd = json_formats.etcd, env = env.dotenv, sh = env.sh,
+  csv = { read = csv.read, first = csv_writer.first, entry = csv_writer.entry, has_flags = true, has_ttl = true },
 }
 
 -- Returns the object in a file if it has the form of an error of etcd, and its code does not mean success.

@@ -3,7 +3,7 @@
 --     render.text({ a = { 1, 2 } }, { format = "yaml" })   --> "a:\n  - 1\n  - 2"
 --
 -- For each format, there is a function that writes a view (kvserver.tools.console.view).
-local csv = require "kvserver.admin.transfer.csv"
+local csv_writer = require "kvserver.admin.transfer.csv_writer"
 local editline = require "kvserver.editline"
 local json = require "kvserver.json"
 local texts = require "kvserver.base.texts"
@@ -255,7 +255,7 @@ local function csv_line(values, count)
   for i = 1, count do
     local value <const> = values[i]
     local text = (value == nil or value == json.null) and "" or formats.raw(value)
-    if type(value) == "string" then text = csv.as_text(text) end
+    if type(value) == "string" then text = csv_writer.as_text(text) end
     cells[i] = text:find '[",;\t\r\n]' and '"' .. text:gsub('"', '""') .. '"' or text
   end
   return table.concat(cells, ",")
