@@ -152,14 +152,16 @@ function clients() end
 kv = {}
 
 ---@class kvserver.kv.get.options
----@field at? integer|string
+---@field at? integer|string|string
+---@field from? string
 ---@field min_index? string|number
 ---@field read? string
 ---@field [string] kvserver.unknown_option
 
 --- Reads the value of a key. The read is linearizable, even if the node was started with --read-policy stale. With
 --- read='stale', the node answers from its own state, after it has applied min_index. at: read the state at this log
---- index.
+--- index. from: read a backup, or the directory of kvctl backup --follow, instead of the cluster; at can then be a
+--- time.
 --- * returns the value; nil if the key does not exist
 --- * `kv.get('greeting')`
 ---@param key string
@@ -319,6 +321,107 @@ function kv.scan(prefix) end
 ---@param prefix? string
 ---@return integer
 function kv.count(prefix) end
+
+--- Opens the value of a key in an editor, and writes it if it has changed. The editor is $VISUAL, $EDITOR or vi. The
+--- key keeps its lease, or else Consul's flags. A missing key starts empty. Unless the value ends with a newline, the
+--- one that editors add is removed. If the key has changed meanwhile, or after another error, the message names a file
+--- with the edited text.
+--- * returns true; false if the value is unchanged
+--- * `kv.edit('greeting')`
+---@param key string
+---@return any
+function kv.edit(key) end
+
+---@class kvserver.kv.copy.record
+---@field keys any
+---@field added any
+---@field changed any
+---@field removed any
+---@field kept any
+---@field change any
+---@field key any
+---@field [string] any
+
+---@class kvserver.kv.copy.options
+---@field dry_run? boolean
+---@field overwrite? boolean
+---@field prefix? boolean
+---@field [string] kvserver.unknown_option
+
+--- Copies a key, or all keys with a prefix. prefix=true: from and to are prefixes. overwrite=true: replace targets that
+--- exist. dry_run=true: only list the changes; this needs no --rw. Consul's flags stay. A copy of a key that expires
+--- gets the remaining time as its own TTL. A target that already has the value counts as done. Up to 64 keys are
+--- written at once. More keys take several batches, and an interrupted command can be repeated. A concurrent write is
+--- never lost: the command then leaves this key alone, and fails.
+--- * returns a record with the number of keys, how many were added, changed and removed, and the list of the kept ones.
+--- With dry_run, a list of records with a change and a key
+--- * `kv.copy('greeting', 'salutation', { overwrite = true })`
+---@param from string
+---@param to string
+---@param options? kvserver.kv.copy.options
+---@return kvserver.kv.copy.record
+function kv.copy(from, to, options) end
+
+---@class kvserver.kv.move.record
+---@field keys any
+---@field added any
+---@field changed any
+---@field removed any
+---@field kept any
+---@field change any
+---@field key any
+---@field [string] any
+
+---@class kvserver.kv.move.options
+---@field dry_run? boolean
+---@field overwrite? boolean
+---@field prefix? boolean
+---@field [string] kvserver.unknown_option
+
+--- Renames a key, or all keys with a prefix. prefix=true: from and to are prefixes. overwrite=true: replace targets
+--- that exist. dry_run=true: only list the changes; this needs no --rw. A key keeps its lease or Consul's flags, and is
+--- never missing from both places. The command fails before it writes if a Consul session holds a key. A target that
+--- already has the value counts as done. Up to 64 keys are written at once. More keys take several batches, and an
+--- interrupted command can be repeated. A concurrent write is never lost: the command then leaves this key alone, and
+--- fails.
+--- * returns a record with the number of keys, how many were added, changed and removed, and the list of the kept ones.
+--- With dry_run, a list of records with a change and a key
+--- * `kv.move('salutation', 'old/salutation')`
+---@param from string
+---@param to string
+---@param options? kvserver.kv.move.options
+---@return kvserver.kv.move.record
+function kv.move(from, to, options) end
+
+---@class kvserver.kv.undo.record
+---@field keys any
+---@field added any
+---@field changed any
+---@field removed any
+---@field kept any
+---@field change any
+---@field key any
+---@field [string] any
+
+---@class kvserver.kv.undo.options
+---@field dry_run? boolean
+---@field from? string
+---@field prefix? string
+---@field [string] kvserver.unknown_option
+
+--- Undoes the changes of a log entry, or of a range of entries. entries: an index from kv.history, or a range such as
+--- '6..8'. prefix: undo only these keys. from: read the directory of kvctl backup --follow, which also has Consul's
+--- flags. dry_run=true: only list the changes; this needs no --rw. Each key that these entries have changed gets its
+--- earlier value, or is deleted if they have created it. A key is kept as it is if it has changed since, or if it has
+--- or had a lease or a session. The command fails before it writes if the history lacks one of the entries. It can be
+--- repeated after an interruption.
+--- * returns a record with the number of keys, how many were added, changed and removed, and the list of the kept ones.
+--- With dry_run, a list of records with a change and a key
+--- * `kv.undo(kv.put('greeting', 'oops').index)`
+---@param entries integer|string|string
+---@param options? kvserver.kv.undo.options
+---@return kvserver.kv.undo.record
+function kv.undo(entries, options) end
 
 ---@class kvserver.kv.txn.conditions
 ---@field created? integer

@@ -6,6 +6,7 @@ local console = require "spec.support.console"
 local directory = require "spec.support.directory"
 local log = require "kvserver.log"
 local nodes = require "spec.support.nodes"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 
@@ -65,6 +66,8 @@ end
 -- Runs the example of a row while n1 is the leader. Returns its result.
 local function run_example(w, c, row)
   w:lead()
+  assert(uv.os_setenv("VISUAL", "true"))
+  local _ <close> = setmetatable({}, { __close = function() uv.os_unsetenv "VISUAL" end })
   return c:run((row.example:gsub("/var/backups", w.dir.path)))
 end
 

@@ -51,6 +51,7 @@ local SUBJECTS <const> = {
   (require "kvserver.admin.commands.health"),
   (require "kvserver.admin.commands.usage"),
   (require "kvserver.admin.commands.keys"),
+  (require "kvserver.admin.commands.editing"),
   (require "kvserver.admin.commands.txn"),
   (require "kvserver.admin.commands.watch"),
   (require "kvserver.admin.commands.history"),

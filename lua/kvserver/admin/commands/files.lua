@@ -2,10 +2,10 @@
 -- admin/transfer do the work. They are loaded on first use, because a node loads these rows, but never runs them.
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local report = require "kvserver.admin.commands.report"
 local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
-local texts = require "kvserver.base.texts"
 
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 
@@ -15,17 +15,26 @@ local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "sh", "consul", "e
 local FILE_ENDINGS <const> = { jsonl = true, ndjson = true, json = true, csv = true, env = true, sh = true }
 local BACKUP <const> = { columns = { "path", "bytes", "index", "keys", "deleted" } }
 
--- The lists in the result of an import, with the words for a key in the real run and in a dry run.
-local CHANGES <const> = { { "added", "add" }, { "changed", "change" }, { "removed", "remove" } }
+local PRINTED_KEYS <const> = 1000 -- per write
 
-local function keys_text(count)
-  return ("%d %s"):format(count, count == 1 and "key" or "keys")
+-- Prints the keys in the result of an import.
+local function print_changes(shell, result, is_dry)
+  for _, word in ipairs { "added", "changed", "removed" } do
+    local keys <const> = result[word] or {}
+    for first = 1, #keys, PRINTED_KEYS do
+      local changes <const> = {}
+      for i = first, math.min(first + PRINTED_KEYS - 1, #keys) do
+        changes[#changes + 1], changes[#changes + 2] = word, keys[i]
+      end
+      shell:write(report.lines(changes, is_dry))
+    end
+  end
 end
 
 local function print_backup(shell, result)
   if shell.format then return shell:show(result) end
   local quality <const> = result.unverified and "complete" or "verified"
-  shell:print(("%s: a %s backup of %s"):format(result.path, quality, keys_text(result.keys)))
+  shell:print(("%s: a %s backup of %s"):format(result.path, quality, report.keys(result.keys)))
   for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end
 end
 
@@ -127,15 +136,10 @@ return {
       run = function(shell, call)
         local result <const> = shell:call("import", call.values[1], call.options)
         if shell.format then return shell:show(result) end
-        for _, change in ipairs(CHANGES) do
-          local word <const> = call.options.dry_run and "would " .. change[2] or change[1]
-          for _, key in ipairs(result[change[1]] or {}) do
-            shell:print(("%s %s"):format(word, texts.terminal(spelling.to_word(key))))
-          end
-        end
+        print_changes(shell, result, call.options.dry_run)
         local kept <const> = call.options.keep_existing and result.keys - #result.added or 0
         shell:print(("%s %s (%s)%s"):format(call.options.dry_run and "would import" or "imported",
-          keys_text(result.keys - kept), result.format, kept > 0 and ("; %d already existed"):format(kept) or ""))
+          report.keys(result.keys - kept), result.format, kept > 0 and ("; %d already existed"):format(kept) or ""))
       end,
     },
   },

@@ -93,20 +93,30 @@ local function first_base(saved)
   error(catalog.describe(saved), 0)
 end
 
+local function warn_of_start(_, last)
+  arguments.warn(("the saved changes begin at index %d"):format(last + 1))
+end
+
+local function warn_of_gap(first, last)
+  arguments.warn(("gap: the changes at the indices %d to %d are unknown"):format(first, last))
+end
+
 --- Lists changes, oldest first, and reports the gaps on standard error. If damage may hide changes, lists the other
 -- changes, and then raises an error.
--- @tparam table what `from`; `key` or `prefix`; optionally `since`, a point of kvserver.base.times
+-- @tparam table what `from`; `key` or `prefix`; optionally `since`, a point of kvserver.base.times, and
+--   `on_gap`, a function that gets the first and the last index of each gap in place of standard error
 -- @tparam function on_page gets a list of changes, and true if they were saved late, so that their time is imprecise
+-- @treturn integer the last index of the saved log
 function M.list(what, on_page)
   local saved <const> = catalog.read(catalog.choose(what.from))
   local start <const>, problems <const> = first_base(saved).index, saved.problems
   local since <const> = first_index(saved, what.since)
-  if what.since and since <= start then arguments.warn(("the saved changes begin at index %d"):format(start + 1)) end
+  if what.since and since <= start then (what.on_gap or warn_of_start)(since, start) end
   local unlisted = math.max(since, start + 1) -- the first index that was neither listed nor reported as a gap
-  local has_gap = false
+  local on_gap <const>, has_gap = what.on_gap or warn_of_gap, false
   local function report_gap(last)
     if last < unlisted then return end
-    arguments.warn(("gap: the changes at the indices %d to %d are unknown"):format(unlisted, last))
+    on_gap(unlisted, last)
     unlisted, has_gap = last + 1, true
   end
   local pending <close> = setmetatable({ batches = {}, bytes = 0 }, Pending)
@@ -127,10 +137,11 @@ function M.list(what, on_page)
     on_problem = function(message) problems[#problems + 1] = message end,
   })
   report_gap(saved.last_index)
-  if not problems[1] then return end
+  if not problems[1] then return saved.last_index end
   local text <const> = table.concat(problems, "\n")
   if has_gap or saved.lost_end or since <= start then error("the list may be incomplete: " .. text, 0) end
   arguments.warn(text)
+  return saved.last_index
 end
 
 return M

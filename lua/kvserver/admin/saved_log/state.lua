@@ -131,6 +131,17 @@ function M.open(path, at)
   return catalog.outlast_pruning(open_log, catalog.choose(path), point)
 end
 
+--- Loads the state before a log entry, without a message. Raises an error if the saved log does not have it.
+-- @tparam string path the directory of `kvctl backup --follow`, or one of its folders
+-- @tparam integer index
+-- @return the state, as M.open returns it
+function M.before(path, index)
+  return catalog.outlast_pruning(function(folder)
+    local _, run <const> = locate(catalog.read(folder), { index = index - 1 })
+    return setmetatable({ replica = replay.to_index(run, index - 1), index = index - 1 }, State)
+  end, catalog.choose(path))
+end
+
 -- ---- reading ----
 
 local function page_of(self, range)
@@ -148,7 +159,7 @@ end
 function State:scan(range)
   local page <const> = page_of(self, range)
   for _, entry in ipairs(page.entries) do
-    entry.flags = nil
+    entry.flags, entry.is_held = nil, nil
     if range.keys_only then entry.value = nil end
   end
   return page
@@ -161,6 +172,17 @@ function State:get(key)
   if key == "" then return { err_code = "bad_request", err_msg = "key: expected a key, got an empty string" } end
   local entry <const> = self:scan({ prefix = key, limit = 1 }).entries[1]
   return entry and entry.key == key and entry or { err_code = "not_found" }
+end
+
+--- Returns what only Consul's API shows of a key.
+-- @tparam string key
+-- @treturn ?string its flags as digits; nil if they are 0, or if the key does not exist
+-- @treturn boolean whether a session holds it
+function State:marks(key)
+  local bytes <const> = spelling.bytes(key)
+  local entry <const> = self.replica:scan(bytes, "", "", false, 1, PAGE_BYTES)[1]
+  if not entry or entry.key ~= bytes then return nil, false end
+  return entry.flags and ("%u"):format(entry.flags), entry.is_held or false
 end
 
 --- Iterates over the keys with a prefix.

@@ -65,15 +65,16 @@ end
 -- @param file the file of `download`
 -- @tparam[opt] function on_block gets the share of the file that has been read
 -- @tparam[opt] function session_ttl gets a key and the Consul session that holds it, and returns a TTL or nil
--- @treturn function an iterator that returns a key, its value, its flags as digits (nil if they are 0), and the result
---   of `session_ttl`
+-- @treturn function an iterator that returns a key, its value, its flags as digits (nil if they are 0), the result
+--   of `session_ttl`, its version as digits, and the session that holds it
 function M.entries(file, on_block, session_ttl)
   local input <const> = source.of(file:rewind(), "the response of the node")
   input.on_block = on_block
   local next_entry <const> = json_stream.open(input):entries()
   return function()
-    local key <const>, value, flags, _, _, session = next_entry()
-    return key, value, flags ~= "0" and flags or nil, session and session_ttl and session_ttl(key, session)
+    local key <const>, value, flags, _, modified, session = next_entry()
+    local session_ms <const> = session and session_ttl and session_ttl(key, session)
+    return key, value, flags ~= "0" and flags or nil, session_ms, modified, session
   end
 end
 
@@ -170,7 +171,7 @@ function M.download_ttls(to, prefix, file, at, is_past)
     for key, lease, left_ms in M.expiring_keys(to, prefix, at) do
       local ms <const> = is_past and whole(lease) or left_ms or remaining(lease) or whole(lease) or 0
       if ms == 0 then ended = ended + 1 end
-      file:write(("%d %s\n"):format(ms, types.base64_encode(key)))
+      file:write(("%d %d %s\n"):format(ms, lease, types.base64_encode(key)))
     end
   end)
   if ok then return ended end
@@ -180,6 +181,7 @@ function M.download_ttls(to, prefix, file, at, is_past)
 end
 
 --- Like `entries`, but the iterator also returns the TTL of each key that expires, in milliseconds; 0 if it is unknown.
+-- Its last result is then the lease.
 -- @param file the file of `download` or `download_past`
 -- @param ttls the file of `download_ttls` for the same keys and index; an empty file means that no key expires
 -- @tparam[opt] function on_block
@@ -191,18 +193,18 @@ function M.entries_with_ttls(file, ttls, on_block, session_ttl)
   local function next_ttl()
     local line <const> = ttls:read "l"
     if not line then return nil end
-    local ms <const>, key <const> = line:match "^(%d+) (.*)$"
-    return types.base64_decode(key), math.tointeger(tonumber(ms))
+    local ms <const>, lease <const>, key <const> = line:match "^(%d+) (%d+) (.*)$"
+    return types.base64_decode(key), math.tointeger(ms), math.tointeger(lease)
   end
-  local expiring, ttl_ms = next_ttl()
+  local expiring, ttl_ms, lease = next_ttl()
   if not expiring then return next_entry end
   return function()
-    local key <const>, value <const>, flags <const>, session_ms <const> = next_entry()
+    local key <const>, value <const>, flags <const>, session_ms <const>, modified, session = next_entry()
     assert(key or not expiring, "the node has listed different keys at one index")
-    if not key or key ~= expiring then return key, value, flags, session_ms end
-    local ms <const> = ttl_ms
-    expiring, ttl_ms = next_ttl()
-    return key, value, flags, ms
+    if not key or key ~= expiring then return key, value, flags, session_ms, modified, session end
+    local ms <const>, its_lease <const> = ttl_ms, lease
+    expiring, ttl_ms, lease = next_ttl()
+    return key, value, flags, ms, modified, session, its_lease
   end
 end
 

@@ -11,7 +11,7 @@
  *     2: expire), the token's name, the key, the value, and the previous created (0: none), modified, lease and value
  *   r:hold()                                          keeps the present state for `scan` and `write`
  *   r:scan(prefix, after, before, reverse, limit, bytes_max) -> {{key =, value =, created =, modified =, lease =,
- *                                                                flags =}, ...}, more
+ *                                                                flags =, is_held =}, ...}, more
  *   r:lease_ttl_ms(lease) -> the whole TTL of a lease; nil if it has ended
  *   r:write(file) -> true | nil, message              writes a backup to a Lua file
  *
@@ -241,7 +241,7 @@ static const struct replica *check_held(lua_State *L) {
 }
 
 static void push_entry(lua_State *L, const struct kvsm_view *view, const struct entry *entry) {
-  const uint64_t flags = kvsm_view_marks(view, entry->key).flags;
+  const struct key_marks marks = kvsm_view_marks(view, entry->key);
   lua_createtable(L, 0, 4);
   lua_push_bytes(L, entry->key);
   lua_setfield(L, -2, "key");
@@ -250,7 +250,8 @@ static void push_entry(lua_State *L, const struct kvsm_view *view, const struct 
   lua_set_integer(L, "created", entry->versions.created);
   lua_set_integer(L, "modified", entry->versions.modified);
   if (entry->versions.lease != 0) lua_set_integer(L, "lease", entry->versions.lease);
-  if (flags != 0) lua_set_integer(L, "flags", flags);
+  if (marks.flags != 0) lua_set_integer(L, "flags", marks.flags);
+  if (session_id_is_set(marks.holder)) lua_set_boolean(L, "is_held", true);
 }
 
 static int replica_scan(lua_State *L) {
