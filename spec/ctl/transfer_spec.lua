@@ -1,5 +1,4 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
-local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
@@ -13,24 +12,6 @@ local function lines(count, prefix)
   return table.concat(list)
 end
 
--- Passes each further request to `handle`, with its path and a function that sends it, optionally to another path.
-local function intercept(w, handle)
-  function link.open(...)
-    local to <const> = w.open(...)
-    local send <const> = to.send
-    function to.send(_, method, path, request)
-      return handle(path, function(other) return send(to, method, other or path, request) end)
-    end
-    return to
-  end
-end
-
-local function hold(w, query, session)
-  local c <const> = w.node:http()
-  local id <const> = json.decode(c:http("PUT", "/v1/session/create", { body = json.encode(session) }).body).ID
-  assert.equal(200, c:http("PUT", ("/v1/kv/%sacquire=%s"):format(query, id), { body = "1" }).status)
-end
-
 describe("the TTL in an export", function()
   it("is the remaining time for a token that only reads, also at an index, and if the node omits it there", function()
     local w <close> = world { tokens = true }
@@ -41,7 +22,7 @@ describe("the TTL in an export", function()
     for _ = 1, 2 do
       assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a", at = w:last_index(), no_flags = true })
       assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a" })
-      intercept(w, function(path, send) return send((path:gsub("&remaining=true", ""))) end)
+      w:intercept(function(path, send) return send((path:gsub("&remaining=true", ""))) end)
     end
     assert.same({}, w.warnings)
   end)
@@ -66,7 +47,7 @@ describe("the TTL in an export", function()
       task.sleep(500)
       return index, moment
     end
-    intercept(w, function(path, send)
+    w:intercept(function(path, send)
       if not path:find "&at=" then return send() end
       return { status = 410, headers = {}, body = '{"ok":false,"err_code":"compacted","err_msg":"too old"}' }
     end)
@@ -82,12 +63,12 @@ describe("the TTL in an export", function()
     local requests <const> = w:record_requests()
     w:export { prefix = "k" }
     assert.is_nil(table.concat(requests):find "session")
-    hold(w, "k1?", { TTL = "1m30s", Behavior = "delete" })
-    hold(w, "k2?", { TTL = "60s" })
+    w:hold("k1?", { TTL = "1m30s", Behavior = "delete" })
+    w:hold("k2?", { TTL = "60s" })
     assert.equal("key,value,ttl_ms\nk,1,\nk1,1,90000\nk2,1,\n", w:export { prefix = "k", format = "csv" })
-    hold(w, "k3?flags=7&", { TTL = "60s", Behavior = "delete" })
+    w:hold("k3?flags=7&", { TTL = "60s", Behavior = "delete" })
     assert.error_matches(function() w:export { prefix = "k3" } end, "pass %-%-no%-flags or %-%-no%-ttl")
-    hold(w, "k4?", { Behavior = "delete" })
+    w:hold("k4?", { Behavior = "delete" })
     assert.error_matches(function() w:export { prefix = "k4" } end, "which has no TTL; pass %-%-no%-ttl")
     assert.same({ "k4=1\n", {} }, { w:export { prefix = "k4", format = "env", no_ttl = true }, w.warnings })
     w:use_token("reader", { k = "r" })

@@ -1,4 +1,4 @@
---- A cluster in this process and in virtual time, for the admin commands `import` and `export`.
+--- A cluster in this process and in virtual time, for the admin commands in kvserver.admin.transfer.
 --
 --     local w <close> = transfer_world.open()
 --     w:import "a=1\n"
@@ -8,10 +8,12 @@
 local arguments = require "kvserver.base.arguments"
 local assert = require "luassert"
 local client = require "kvserver.client"
+local commands = require "kvserver.admin.commands"
 local common = require "kvserver.admin.commands.common"
 local directory = require "spec.support.directory"
 local export = require "kvserver.admin.transfer.export"
 local import = require "kvserver.admin.transfer.import"
+local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local nodes = require "spec.support.nodes"
 local remote = require "kvserver.tools.console.remote"
@@ -82,6 +84,69 @@ function World:record_requests()
     return to
   end
   return paths
+end
+
+--- Passes each further request to `handle`, with its path, a function that sends it (optionally to another path), and
+-- its body.
+function World:intercept(handle)
+  function link.open(...)
+    local to <const> = self.open(...)
+    local send <const> = to.send
+    function to.send(_, method, path, request)
+      return handle(path, function(other) return send(to, method, other or path, request) end, (request or {}).body)
+    end
+    return to
+  end
+end
+
+--- Runs `act` once, just before the first request that writes with a condition.
+function World:before_write(act)
+  self:intercept(function(_, send, body)
+    if act and body and (body:find '^{"if"' or body:find '"Index":') then
+      local once <const> = act
+      act = nil
+      once()
+    end
+    return send()
+  end)
+end
+
+--- Lets a new Consul session hold a key. `query` is the key with "?" or "&" at its end.
+function World:hold(query, session)
+  local c <const> = self.node:http()
+  local id <const> = json.decode(c:http("PUT", "/v1/session/create", { body = json.encode(session) }).body).ID
+  assert.equal(200, c:http("PUT", ("/v1/kv/%sacquire=%s"):format(query, id), { body = "1" }).status)
+end
+
+--- Writes a key with Consul's flags.
+function World:put_flagged(key, value, flags)
+  assert.equal(200, self.node:http():http("PUT", ("/v1/kv/%s?flags=%s"):format(key, flags), { body = value }).status)
+end
+
+--- Returns the flags of a key, as digits.
+function World:flags(key)
+  return self.node:http():http("GET", "/v1/kv/" .. key).body:match '"Flags":(%d+)'
+end
+
+--- Returns key -> value.
+function World:keys()
+  local found <const> = {}
+  for _, entry in ipairs(self:run "kv.scan") do found[entry.key] = entry.value end
+  return found
+end
+
+--- Runs an admin command as the console does, and returns its results.
+function World:run(name, ...)
+  return commands.by_name[name].in_console(self.node, ...)
+end
+
+--- Asserts that a command fails with a message that has this text, and that it changes no key.
+function World:assert_fails(message, ...)
+  local before <const> = self:keys()
+  local ok <const>, why <const> = pcall(self.run, self, ...)
+  assert.is_false(ok)
+  assert.matches(message, tostring(why), 1, true)
+  assert.same(before, self:keys())
 end
 
 --- Continues with a new token that has these grants. The cluster needs the option `tokens`.

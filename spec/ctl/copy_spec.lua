@@ -1,0 +1,201 @@
+-- Tests the admin commands kv.copy and kv.move on clusters in this process. interrupted_spec.lua adds faults.
+local spool = require "kvserver.admin.transfer.spool"
+local task = require "kvserver.task"
+local world = require("spec.support.transfer_world").open
+
+local PREFIX <const>, OVERWRITE <const> = { prefix = true }, { prefix = true, overwrite = true }
+local FLAGS_MAX <const> = "18446744073709551615"
+
+local function versions(w, prefix)
+  local seen <const>, count = {}, 0
+  for _, entry in ipairs(w:run("kv.scan", prefix)) do
+    if not seen[entry.modified] then seen[entry.modified], count = true, count + 1 end
+  end
+  return count
+end
+
+local function fill(w, count, value)
+  for i = 1, count do w:run("kv.put", ("a/%03d"):format(i), value or tostring(i)) end
+end
+
+describe("kv.copy and kv.move", function()
+  it("take one key or a prefix, with any bytes, and a dry run only lists the changes", function()
+    local w <close> = world()
+    local before <const> = { ["a/"] = "", ['a/"\t\n'] = "\xff\0", ["a/\0%FF"] = "ü", ab = "other" }
+    w:run("kv.mput", before)
+    assert.same({ { change = "remove", key = "ab" }, { change = "add", key = "abc" } },
+      w:run("kv.move", "ab", "abc", { dry_run = true }))
+    assert.same(before, w:keys())
+    assert.same({ keys = 3, added = 3, changed = 0, removed = 0, kept = {} }, w:run("kv.copy", "a/", "b/", PREFIX))
+    assert.same({ keys = 3, added = 3, changed = 0, removed = 3, kept = {} }, w:run("kv.move", "a/", "\0%FE", PREFIX))
+    assert.same({
+      ab = "other", ["b/"] = "", ['b/"\t\n'] = "\xff\0", ["b/\0%FF"] = "ü",
+      ["\0%FE"] = "", ["\0%FE%22%09%0A"] = "\xff\0", ["\0%FE%FF"] = "ü",
+    }, w:keys())
+  end)
+end)
+
+describe("kv.copy and kv.move #long", function()
+  it("write nothing if a target has another value, and leave one alone that has the value", function()
+    for _, name in ipairs { "kv.copy", "kv.move" } do
+      local w <close> = world()
+      local index <const> = w:run("kv.mput", { a1 = "1", a2 = "2", a3 = "3", b2 = "2", b3 = "x", b4 = "4" }).index
+      w:assert_fails('"b3" already has another value', name, "a", "b", PREFIX)
+      local result <const> = w:run(name, "a", "b", OVERWRITE)
+      assert.same({ 1, 1 }, { result.added, result.changed })
+      assert.same({ b1 = "1", b2 = "2", b3 = "3", b4 = "4" }, w:run("kv.mget", { "b1", "b2", "b3", "b4" }))
+      assert.equal(index, w.node:http():get("b2").modified)
+    end
+  end)
+
+  it("refuse overlapping, empty and missing names, and a key that would be too long", function()
+    local w <close> = world { max_key_bytes = 8 }
+    fill(w, 70)
+    w:run("kv.put", "a/zzzzzz", "1")
+    w:assert_fails("overlap", "kv.move", "a/", "a/b/", PREFIX)
+    w:assert_fails("overlap", "kv.copy", "a/", "a", PREFIX)
+    w:assert_fails("not empty", "kv.move", "a/", "", PREFIX)
+    w:assert_fails("are the same", "kv.move", "a/001", "a/001", { overwrite = true })
+    w:assert_fails("does not exist", "kv.move", "a/", "a/001", { overwrite = true })
+    w:assert_fails("no key begins with", "kv.move", "x/", "y/", PREFIX)
+    w:assert_fails("no key begins with", "kv.copy", "x/", "a/", PREFIX)
+    spool.BLOCK_BYTES = 100
+    w:assert_fails("--max-key-bytes", "kv.move", "a/", "bb/", PREFIX)
+    assert.equal(0, w:run("kv.move", "x/", "a/", PREFIX).keys) -- the repetition of a finished move
+  end)
+
+  it("check the rights for all keys before they write", function()
+    local w <close> = world { tokens = true }
+    w:use_token("writer", { [""] = "rw" })
+    fill(w, 70)
+    w:use_token("limited", { [""] = "r", ["a/0"] = "rw", ["b/00"] = "rw", c = "rw" })
+    spool.BLOCK_BYTES = 100
+    w:assert_fails('may not write the key "b/010"', "kv.move", "a/", "b/", PREFIX)
+    assert.equal(70, w:run("kv.move", "a/", "c/", PREFIX).removed)
+    w:use_token("copier", { c = "r", d = "rw" })
+    assert.equal(70, w:run("kv.copy", "c/", "d/", PREFIX).added)
+  end)
+
+  it("write up to 64 keys at one index, also with flags", function()
+    for _, has_flags in ipairs { false, true } do
+      local w <close> = world()
+      spool.BLOCK_BYTES = 100
+      fill(w, 64)
+      if has_flags then w:put_flagged("a/064", "v", FLAGS_MAX) end
+      w:run("kv.copy", "a/", "b/", PREFIX)
+      w:run("kv.move", "a/", "c/", PREFIX)
+      assert.same({ 0, 1, 1 }, { versions(w, "a/"), versions(w, "b/"), versions(w, "c/") })
+      local flags <const> = has_flags and FLAGS_MAX or "0"
+      assert.same({ flags, flags, "0" }, { w:flags "b/064", w:flags "c/064", w:flags "c/001" })
+    end
+  end)
+
+  it("split a small job whose values do not fit into one request", function()
+    local w <close> = world { max_value_bytes = 4096, max_body_bytes = 16384 }
+    fill(w, 10, ("v"):rep(4000))
+    assert.equal(10, w:run("kv.move", "a/", "b/", PREFIX).removed)
+  end)
+
+  it("keep flags beside leases", function()
+    local w <close> = world()
+    w:put_flagged("a/flags", "1", 7)
+    local lease <const> = w:run("kv.put", "a/ttl", "2", { ttl = "1h" }).lease
+    w:run("kv.move", "a/", "b/", PREFIX)
+    assert.same({ "7", lease }, { w:flags "b/flags", w.node:http():get("b/ttl").lease })
+    w:assert_fails("binary key cannot have", "kv.move", "b/flags", "\0%FF")
+  end)
+
+  it("stop a small job at a concurrent change, and go on with the other keys of a large one", function()
+    local changes <const> = {
+      function(w) w:run("kv.put", "a/002", "new") end,
+      function(w) w:run("kv.delete", "a/002") end,
+      function(w) w:run("kv.put", "b/002", "new") end,
+    }
+    for _, count in ipairs { 3, 70 } do
+      for _, has_flags in ipairs { false, true } do
+        for _, change in ipairs(changes) do
+          local w <close> = world()
+          fill(w, count)
+          if has_flags then w:put_flagged("a/002", "2", 7) end
+          local changed
+          w:before_write(function()
+            change(w)
+            changed = w:run("kv.mget", { "a/002", "b/002" })
+          end)
+          local _, why <const> = pcall(w.run, w, "kv.move", "a/", "b/", PREFIX)
+          assert.matches(count == 3 and "nothing was written" or "1 of 70 keys are not done", tostring(why))
+          assert.same(changed, w:run("kv.mget", { "a/002", "b/002" }))
+          assert.equal(count == 3, w:run("kv.get", "a/003") ~= nil)
+        end
+      end
+    end
+  end)
+
+  it("recognize their own write of flags after a lost response", function()
+    local w <close> = world()
+    w:put_flagged("a", "1", 7)
+    w:intercept(function(_, send, body)
+      if not (body and body:find '"cas"') then return send() end
+      send()
+      return send(), true
+    end)
+    assert.same({ keys = 1, added = 1, changed = 0, removed = 1, kept = {} }, w:run("kv.move", "a", "b"))
+  end)
+end)
+
+describe("kv.copy #long", function()
+  it("gives a copy the remaining time on a lease of its own", function()
+    local w <close> = world()
+    local lease <const> = w:run("kv.put", "a/1", "1", { ttl = "10s" }).lease
+    task.sleep(4000)
+    w:run("kv.copy", "a/", "b/", PREFIX)
+    w:run("kv.copy", "a/1", "c")
+    for _, key in ipairs { "b/1", "c" } do
+      local copy <const> = w.node:http():get(key)
+      assert.are_not.equal(lease, copy.lease)
+      assert.near(6000, copy.expires_in_ms, 1000)
+    end
+  end)
+
+  it("does not bring back a key that has expired meanwhile", function()
+    local w <close> = world()
+    w:run("kv.put", "a", "1", { ttl = "1s" })
+    w:before_write(function() task.sleep(3000) end)
+    assert.is_false((pcall(w.run, w, "kv.copy", "a", "b")))
+    assert.same({}, w:keys())
+  end)
+end)
+
+describe("kv.move #long", function()
+  it("keeps a lease with all its keys, and the moved key still ends it", function()
+    for _, count in ipairs { 1, 70 } do
+      local w <close> = world()
+      spool.BLOCK_BYTES = 100
+      fill(w, count)
+      local lease <const> = w:run("kv.put", "a/own", "1", { ttl = "1h" }).lease
+      for _, key in ipairs { "a/guest", "a/z", "elsewhere" } do w:run("kv.put", key, "2", { lease = lease }) end
+      w:run("kv.put", "b/own", "1")
+      w:run("kv.move", "a/", "b/", PREFIX)
+      assert.same({ "b/guest", "b/own", "b/z", "elsewhere" }, w.node:http():lease(lease).keys)
+      w:run("kv.delete", "b/own")
+      assert.is_nil(w:run("kv.get", "elsewhere"))
+    end
+  end)
+
+  it("does not leave a permanent value only in a target that expires", function()
+    local w <close> = world()
+    w:run("kv.put", "a", "1")
+    w:run("kv.put", "b", "1", { ttl = "1h" })
+    w:run("kv.move", "a", "b")
+    assert.is_nil(w.node:http():get("b").lease)
+  end)
+
+  it("fails before it writes if a session holds a source or a target", function()
+    local w <close> = world()
+    fill(w, 70)
+    w:hold("a/lock?", {})
+    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/", "b/", PREFIX)
+    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/lock", "b")
+    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/001", "a/lock", { overwrite = true })
+  end)
+end)

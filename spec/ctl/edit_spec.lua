@@ -1,0 +1,73 @@
+-- Tests kvctl edit, with shell commands as editors.
+local client = require "kvserver.client"
+local directory = require "spec.support.directory"
+local files = require "kvserver.base.files"
+local http = require "spec.support.http"
+local kvctl = require "spec.support.kvctl"
+local process = require "kvserver.process"
+local uv = require "luv"
+
+describe("kvctl edit #long", function()
+  local node, c, dir
+  before_each(function()
+    node, dir = http.node(), directory.new()
+    c = client.connect(node:url(), { timeout_ms = 60000 })
+  end)
+  after_each(function()
+    c:close()
+    node:__close()
+    dir:remove()
+  end)
+
+  -- `script` gets the file as $1.
+  local function edit(key, script)
+    return process.run {
+      args = { kvctl.PATH, "edit", key, "--timeout", "1m" }, cwd = dir.path, timeout_ms = 120000,
+      env = {
+        KVSERVER_ENDPOINTS = node:url(), TMPDIR = dir.path, KVCTL = uv.fs_realpath(kvctl.PATH:match "^.*/") .. "/kvctl",
+        VISUAL = script and ("sh -c '%s' sh"):format(script) or "", EDITOR = script and "false" or "",
+      },
+    }
+  end
+
+  it("writes the changed bytes, keeps the lease or the flags, and leaves no file", function()
+    local lease <const> = c:put("$(touch x)'; a", "old\xff\0", { ttl_ms = 3600000 }).lease
+    assert.equal(200, c:http("PUT", "/v1/kv/b?flags=18446744073709551615", { body = "old" }).status)
+    for _, key in ipairs { "$(touch x)'; a", "b" } do
+      assert.equal(("changed %s\n"):format(key), edit(key, 'printf + >>"$1"').stdout)
+    end
+    local entry <const> = c:get "$(touch x)'; a"
+    assert.same({ "old\xff\0+", lease, "old+" }, { entry.value, entry.lease, c:get("b").value })
+    assert.matches('"Flags":18446744073709551615,', c:http("GET", "/v1/kv/b").body)
+    assert.same({}, files.names(dir.path))
+  end)
+
+  it("removes the newline that an editor adds, unless the value had one", function()
+    local index <const> = c:mput({ word = "red", lines = "a\n" }).index
+    assert.equal("unchanged word\n", edit("word", 'echo >>"$1"').stdout)
+    assert.equal(index, c:get("word").modified)
+    assert.equal("unchanged missing\n", edit("missing", "true").stdout)
+    for _, key in ipairs { "word", "lines", "new" } do edit(key, 'echo b >"$1"') end
+    assert.same({ word = "b", lines = "b\n", new = "b" }, c:mget({ "word", "lines", "new", "missing" }).values)
+  end)
+
+  it("keeps the text in a private file after a conflict, a failed editor or a refusal", function()
+    for script, expected in pairs {
+      ['echo mine >"$1"; "$KVCTL" put a theirs'] = "theirs",
+      ['echo mine >"$1"; "$KVCTL" del a'] = false,
+      ['echo mine >"$1"; exit 3'] = "old",
+      ['yes mine | head -c 2000000 >"$1"'] = "old",
+    } do
+      assert(c:put("a", "old").ok)
+      local result <const> = edit("a", script)
+      assert.same({ 1, expected }, { result.code, c:mget({ "a" }).values.a or false })
+      local path <const> = result.stderr:match "the edited text is in (.*)\n"
+      assert.matches("^mine\n", directory.read_file(path))
+      assert.equal(0, uv.fs_stat(path).mode & 63)
+    end
+  end)
+
+  it("needs an editor if there is no terminal", function()
+    assert.matches("expected an editor in VISUAL or EDITOR", edit("a").stderr)
+  end)
+end)

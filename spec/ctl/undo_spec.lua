@@ -1,0 +1,159 @@
+-- Tests the admin command kv.undo on clusters in this process. interrupted_spec.lua adds faults.
+local catalog = require "kvserver.admin.saved_log.catalog"
+local follow = require "kvserver.admin.saved_log.follow"
+local saved_log = require "spec.support.saved_log"
+local sorter = require "kvserver.admin.transfer.sorter"
+local spool = require "kvserver.admin.transfer.spool"
+local task = require "kvserver.task"
+local wait_until = require "spec.support.wait_until"
+local world = require("spec.support.transfer_world").open
+
+-- Saves the log while `act` runs. Returns the directory.
+local function save(w, act)
+  local path <const>, has_backup = w.dir.path .. "/saved", false
+  local follower <const> = task.spawn(follow.run, w.node, path,
+    { on_backup = function() has_backup = true end, on_deleted = function() end })
+  wait_until(function() return has_backup end)
+  act()
+  local index <const> = w:last_index()
+  local folder <const> = catalog.choose(path)
+  wait_until(function() return (saved_log.last_index(folder) or 0) >= index end)
+  follower:cancel()
+  wait_until(function() return follower:status() == "cancelled" end)
+  return path
+end
+
+describe("kv.undo", function()
+  it("restores what a range has changed, and keeps the keys that have changed since", function()
+    local w <close> = world()
+    sorter.RUN_BYTES = 64
+    w:run("kv.mput", { changed = "1", deleted = "\xff", empty = "", twice = "1", later = "1", ["\0%FF"] = "1" })
+    w:run("kv.mput", { again = "1", rewritten = "1", same = "1" })
+    local first <const> = w:run("kv.mput", { changed = "2", created = "2", twice = "2", later = "2", same = "2" }).index
+    w:run("kv.mdelete", { "deleted", "empty", "again", "rewritten", "\0%FF" })
+    local range <const> = ("%d..%d"):format(first, w:run("kv.put", "twice", "3").index)
+    w:run("kv.mput", { later = "2", again = "4", rewritten = "4", same = "1", other = "4" })
+    w:run("kv.delete", "again")
+    local before <const> = w:keys()
+    assert.same({ { change = "change", key = "twice" } }, w:run("kv.undo", range, { prefix = "t", dry_run = true }))
+    assert.same(before, w:keys())
+    local kept <const> = { "again", "later", "rewritten" }
+    assert.same({ keys = 10, added = 3, changed = 2, removed = 1, kept = kept }, w:run("kv.undo", range))
+    assert.same({
+      changed = "1", deleted = "\xff", empty = "", twice = "1", ["\0%FF"] = "1", same = "1",
+      later = "2", rewritten = "4", other = "4",
+    }, w:keys())
+    assert.same({ keys = 10, added = 0, changed = 0, removed = 0, kept = kept }, w:run("kv.undo", range))
+  end)
+end)
+
+describe("kv.undo #long", function()
+  it("keeps the keys that have or had a lease, or that a session holds", function()
+    local w <close> = world()
+    w:run("kv.mput", { gets_lease = "1", held = "0" })
+    w:run("kv.put", "had_lease", "1", { ttl = "1h" })
+    w:run("kv.put", "expires", "1", { ttl = "1s" })
+    local first <const> = w:run("kv.put", "gets_lease", "2", { ttl = "1h" }).index
+    w:run("kv.delete", "had_lease")
+    w:hold("held?", {})
+    task.sleep(3000)
+    local before <const> = w:keys()
+    local result <const> = w:run("kv.undo", first .. ".." .. w:last_index())
+    assert.same({ "expires", "gets_lease", "had_lease", "held" }, result.kept)
+    assert.same(before, w:keys())
+  end)
+
+  it("does not overwrite a concurrent write, and undoes the other keys", function()
+    local w <close> = world()
+    w:run("kv.mput", { a = "1", b = "1" })
+    local index <const> = w:run("kv.mdelete", { "a", "b" }).index
+    w:before_write(function() w:run("kv.put", "a", "new") end)
+    assert.matches('changed "a" meanwhile, so 1 of 2 keys', tostring(select(2, pcall(w.run, w, "kv.undo", index))))
+    assert.same({ a = "new", b = "1" }, w:keys())
+  end)
+
+  it("restores keys before it deletes others", function()
+    local w <close> = world()
+    w:run("kv.put", "z", "1")
+    w:run("kv.move", "z", "a")
+    local index <const> = w.node:http():get("a").modified
+    spool.BLOCK_BYTES = 16
+    w:intercept(function(_, send)
+      assert.is_not_nil(next(w:keys()))
+      return send()
+    end)
+    w:run("kv.undo", index)
+    assert.same({ z = "1" }, w:keys())
+  end)
+
+  it("reads values that do not fit into one response", function()
+    local w <close> = world()
+    local old <const> = {}
+    for _, key in ipairs { "a", "b", "c", "d" } do
+      old[key] = key:rep(600000)
+      w:run("kv.put", key, old[key])
+    end
+    local first <const> = w:last_index() + 1
+    for key, value in pairs(old) do w:run("kv.put", key, value:upper()) end
+    w:run("kv.undo", first .. ".." .. w:last_index())
+    assert.same(old, w:keys())
+  end)
+
+  it("fails before it writes if the history lacks an entry, and for a wrong index", function()
+    local w <close> = world { watch_history_bytes = 65536 }
+    local first <const> = w:run("kv.put", "a", "1").index
+    for i = 1, 100 do w:run("kv.put", "b" .. i, ("v"):rep(4000)) end
+    local last <const> = w:last_index()
+    w:assert_fails("the node's history lacks the changes at the indices " .. first, "kv.undo", first .. ".." .. last)
+    w:assert_fails("has not reached index", "kv.undo", last .. ".." .. last + 100)
+    w:assert_fails("no key with this prefix has changed", "kv.undo", last, { prefix = "c" })
+    for _, wrong in ipairs { 0, "5..4", "5..", "", "99999999999999999999" } do
+      w:assert_fails("expected a log index", "kv.undo", wrong)
+    end
+  end)
+
+  it("keeps the present flags of a key without a saved log", function()
+    local w <close> = world()
+    w:put_flagged("a", "1", 7)
+    w:put_flagged("a", "2", 7)
+    w:run("kv.undo", w:last_index())
+    assert.same({ "1", "7" }, { w:run("kv.get", "a"), w:flags "a" })
+  end)
+end)
+
+describe("a saved log #long", function()
+  it("gives kv.undo the flags and the sessions, and the node adds the later deletions", function()
+    local w <close> = world()
+    local first, last
+    local path <const> = save(w, function()
+      w:put_flagged("deleted", "1", 7)
+      w:put_flagged("same_value", "1", 8)
+      w:run("kv.put", "again", "1")
+      w:hold("held?", {})
+      first = w:run("kv.mdelete", { "deleted", "held", "again" }).index
+      last = w:run("kv.put", "same_value", "1").index
+    end)
+    w:run("kv.put", "again", "2")
+    local beyond <const> = w:run("kv.delete", "again").index
+    w:assert_fails("the saved log lacks the changes", "kv.undo", first .. ".." .. beyond, { from = path })
+    w:assert_fails("the saved log lacks the changes", "kv.undo", "1.." .. last, { from = path })
+    assert.same({ "again", "held" }, w:run("kv.undo", first .. ".." .. last, { from = path }).kept)
+    assert.same({ deleted = "1", same_value = "1" }, w:keys())
+    assert.same({ "7", "8" }, { w:flags "deleted", w:flags "same_value" })
+  end)
+
+  it("of another cluster is refused by kv.undo, and read by kv.get", function()
+    local w <close> = world()
+    local index
+    local path <const> = save(w, function()
+      index = w:run("kv.put", "a", "1").index
+      w:run("kv.delete", "a")
+    end)
+    local other <close> = world()
+    for i = 1, 10 do other:run("kv.put", "b", tostring(i)) end
+    other:assert_fails("is the saved log of the cluster", "kv.undo", index + 1, { from = path })
+    assert.equal("1", other:run("kv.get", "a", { from = path, at = index }))
+    assert.is_nil(other:run("kv.get", "a", { from = path }))
+    other:assert_fails("a time needs from", "kv.get", "a", { at = "1h ago" })
+  end)
+end)
