@@ -97,23 +97,6 @@ static bool ascii32(const uint8_t *at) {
   return ((words[0] | words[1] | words[2] | words[3]) & UINT64_C(0x8080808080808080)) == 0;
 }
 
-static bool continues(uint8_t byte) {
-  return (byte & 0xC0) == 0x80;
-}
-
-/* Returns the length of the non-ASCII character at `at`, or 0 if it is malformed. Its first byte limits the range of
- * the second one. This excludes overlong forms, surrogates and anything above U+10FFFF (RFC 3629, section 4). */
-static size_t multibyte_len(const uint8_t *at, size_t left) {
-  uint8_t first = at[0];
-  if (first < 0xC2 || first > 0xF4 || left < 2) return 0;
-  if (first < 0xE0) return continues(at[1]) ? 2 : 0;
-  uint8_t second_min = first == 0xE0 ? 0xA0 : first == 0xF0 ? 0x90 : 0x80;
-  uint8_t second_max = first == 0xED ? 0x9F : first == 0xF4 ? 0x8F : 0xBF;
-  if (at[1] < second_min || at[1] > second_max || left < 3 || !continues(at[2])) return 0;
-  if (first < 0xF0) return 3;
-  return left >= 4 && continues(at[3]) ? 4 : 0;
-}
-
 size_t utf8_valid_prefix(struct bytes view) {
   size_t at = 0;
   while (at < view.len) {
@@ -124,7 +107,7 @@ size_t utf8_valid_prefix(struct bytes view) {
     while (at < view.len && view.data[at] < 0x80)
       at++;
     if (at == view.len) break;
-    size_t len = multibyte_len(view.data + at, view.len - at);
+    size_t len = utf8_multibyte_len(view.data + at, view.len - at);
     if (len == 0) return at;
     at += len;
   }

@@ -177,17 +177,6 @@ function Shell:text(value)
   return (text_of(value, { format = self.format }))
 end
 
---- Returns a piece of a long list, as CSV or as items of a JSON array. The caller writes the closing bracket.
--- @tparam {table,...} records
--- @tparam table layout its field `columns` has the order of the fields
--- @tparam boolean is_first the first piece has the header of CSV, or the opening bracket
--- @treturn string
-function Shell:piece(records, layout, is_first)
-  local text <const> = self:text(setmetatable(records, layout))
-  if self.format == "json" then return (is_first and "[" or ",") .. text:sub(2, -2) end
-  return (is_first and text or text:match "\n(.*)$") .. "\n"
-end
-
 --- Runs an admin command. Raises its error as a failure of kvserver.errors.
 -- @tparam string name such as "kv.put"
 -- @param ... the arguments

@@ -8,6 +8,7 @@ local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
+local views = require "kvserver.views"
 
 local M = {}
 
@@ -125,23 +126,29 @@ function M.change_text(change)
     change.previous and " (was " .. change.previous.value .. ")" or "")
 end
 
---- Returns the line of kvctl for a change, in the format of -o.
--- @param shell see kvserver.tools.ctl
--- @tparam table change it is modified; its metatable has the `columns`
--- @tparam string label begins the line if there is no -o
--- @tparam boolean is_first true: in CSV, the header precedes the line
+--- Returns the lines of kvctl for changes, in the format of -o. CSV has no header.
+-- @tparam ?string format
+-- @tparam {table,...} changes they are modified
+-- @tparam {string,...} columns
+-- @tparam[opt] function label_of gets a change, and returns the beginning of its line without -o (default: its index)
 -- @treturn string
-function M.change_line(shell, change, label, is_first)
-  local layout <const> = getmetatable(change)
-  if shell.format == "json" then
-    if values.has(layout.columns, "previous") then change.previous = change.previous or json.null end
-    return shell:text(change) .. "\n"
-  elseif shell.format == "csv" then
-    change.previous = change.previous and change.previous.value
-    return shell:piece({ change }, layout, is_first)
+function M.change_lines(format, changes, columns, label_of)
+  if not changes[1] then return "" end
+  if format == "json" then
+    for _, change in ipairs(values.has(columns, "previous") and changes or {}) do
+      change.previous = change.previous or json.null
+    end
+    return views.json_rows(changes, columns, "\n") .. "\n"
+  elseif format == "csv" then
+    for _, change in ipairs(changes) do change.previous = change.previous and change.previous.value end
+    return views.csv_rows(changes, columns)
   end
-  change.key = spelling.to_word(change.key)
-  return texts.terminal(label .. " " .. M.change_text(change)) .. "\n"
+  local lines <const> = {}
+  for i, change in ipairs(changes) do
+    change.key = spelling.to_word(change.key)
+    lines[i] = texts.terminal((label_of and label_of(change) or change.index) .. " " .. M.change_text(change))
+  end
+  return table.concat(lines, "\n") .. "\n"
 end
 
 return M

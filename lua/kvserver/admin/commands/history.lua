@@ -84,15 +84,12 @@ local function print_changes(shell, call)
   local layout <const> = call.options.from and OF_LOG or OF_NODE
   if shell.format == "csv" then shell:print(table.concat(layout.columns, ",")) end
   list(shell.node, call.values[1], call.options, function(page, is_late)
-    for i, change in ipairs(page) do
-      local label = tostring(change.index)
-      if change.time then
-        label = ("%s %s%s %s"):format(label, is_late and change.not_before .. ".." or "", change.time,
-          change.token or "-")
-      end
-      page[i] = common.change_line(shell, setmetatable(change, layout), label, false)
+    local function label_with_time(change)
+      if not change.time then return change.index end
+      return ("%d %s%s %s"):format(change.index, is_late and change.not_before .. ".." or "", change.time,
+        change.token or "-")
     end
-    shell:write(table.concat(page))
+    shell:write(common.change_lines(shell.format, page, layout.columns, call.options.from and label_with_time))
   end)
 end
 

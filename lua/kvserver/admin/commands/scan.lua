@@ -13,6 +13,9 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
+--- The order of the fields of an entry.
+M.COLUMNS = { "key", "value", "created", "modified" }
+
 local PAGE_KEYS <const> = 10000
 local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (ls --no-snapshot; kv.scan: snapshot = false)"
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
@@ -143,7 +146,9 @@ function M.run(node, what)
     result, last = visit(M.pages(options, M.reader(node)), given.each)
   else
     local listing <const> = common.expect(M.all(options, M.reader(node)))
-    result, last = listing.entries, listing.next
+    local order <const> = { columns = M.COLUMNS }
+    result, last = setmetatable(listing.entries, order), listing.next
+    for _, entry in ipairs(result) do setmetatable(entry, order) end
   end
   if last == "" then return result end
   return result, last

@@ -6,7 +6,6 @@
 --
 -- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
 -- text; an import removes it.
-local csv_writer = require "kvserver.admin.transfer.csv_writer"
 local json_formats = require "kvserver.admin.transfer.json_formats"
 local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
@@ -28,7 +27,7 @@ local NAMES <const> = {
 }
 
 local function from_text(cell)
-  return byte(cell) == APOSTROPHE and csv_writer.is_formula(cell) and cell:sub(2) or cell
+  return byte(cell) == APOSTROPHE and types.is_formula(cell) and cell:sub(2) or cell
 end
 
 -- ---- reading ----

@@ -21,8 +21,8 @@ local expect <const> = common.expect
 local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environment variable
 local KILL_AFTER_MS <const> = 5000 -- for a command that runs when kvctl must end
 local PAGE_KEYS <const> = 1000
-local CHANGE <const> = { columns = { "index", "op", "key", "value", "reason" } }
-local WITH_PREVIOUS <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
+local COLUMNS <const> = { "index", "op", "key", "value", "reason" }
+local WITH_PREVIOUS <const> = { "index", "op", "key", "value", "reason", "previous" }
 
 -- ---- the command ----
 
@@ -69,6 +69,7 @@ end
 -- ---- the output ----
 
 -- Prints changes, or runs the command for them. With --settle, `add` collects a burst, and `flush` passes it on.
+-- `print` writes the changes of a whole response at once.
 -- `failed` is the change with the lowest index whose command has failed. `is_listing` is true during the keys of --now.
 local Output = {}
 Output.__index = Output
@@ -99,9 +100,15 @@ end
 
 function Output:emit(change)
   if self.command then return self:run(change) end
-  setmetatable(change, self.has_previous and WITH_PREVIOUS or CHANGE)
-  self.shell:write(common.change_line(self.shell, change, tostring(change.index), not self.has_header))
-  self.has_header = true
+  self.unprinted[#self.unprinted + 1] = change
+end
+
+function Output:print()
+  local changes <const>, format <const> = self.unprinted, self.shell.format
+  if not changes[1] then return end
+  local header <const> = format == "csv" and not self.has_header and table.concat(self.columns, ",") .. "\n" or ""
+  self.unprinted, self.has_header = {}, true
+  self.shell:write(header .. common.change_lines(format, changes, self.columns))
 end
 
 function Output:add(change, index)
@@ -117,6 +124,7 @@ function Output:flush()
   table.sort(list, function(a, b) return a.number < b.number end)
   self.burst = {}
   for _, kept in ipairs(list) do self:emit(kept.change) end
+  self:print()
 end
 
 -- ---- watching ----
@@ -157,7 +165,7 @@ local function run(shell, call)
   }
   local output <const> = setmetatable({
     shell = shell, command = call.command, settle_ms = given.settle and texts.ms(given.settle), burst = {}, added = 0,
-    has_previous = what.previous,
+    columns = what.previous and WITH_PREVIOUS or COLUMNS, unprinted = {},
   }, Output)
   local first_page <const> = given.now and read_page(http, what)
   if first_page then what.after = first_page.index end
@@ -174,6 +182,7 @@ local function run(shell, call)
     if event then
       for i = 1, math.min(#event.changes, left) do output:add(event.changes[i], event.index) end
       left = left - #event.changes
+      if changes.at == #changes.events then output:print() end -- the next event needs another request
     else
       output:flush()
       output:check()
@@ -190,7 +199,7 @@ end
 
 return {
   words = "KEY | --prefix PREFIX [-- COMMAND]", parameters = { signature.optional("key", "string") },
-  takes_command = true,
+  takes_command = true, is_bulk = true,
   options = {
     after = "Begin with the changes after this log index (default: only new changes)", for_ = "End after this time",
     key = false, prefix = "Watch all keys with this prefix",

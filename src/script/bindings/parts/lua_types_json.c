@@ -30,7 +30,7 @@ enum {
 #define REFUSE(L, ...) (lua_pushfstring(L, __VA_ARGS__), lua_error(L))
 
 /* A float gets 15 digits, or 17 digits if 15 would lose precision. */
-static void write_number(lua_State *L, int index, struct buffer *out) {
+void lua_json_write_number(lua_State *L, int index, struct buffer *out) {
   if (lua_isinteger(L, index)) {
     lua_Integer integer = lua_tointeger(L, index);
     if (integer < 0) buffer_append_byte(out, '-');
@@ -46,8 +46,7 @@ static void write_number(lua_State *L, int index, struct buffer *out) {
 }
 
 /* Also escapes DEL, so that the text is safe for a terminal. */
-static void write_string(lua_State *L, struct bytes text, struct buffer *out) {
-  if (!utf8_valid(text)) REFUSE(L, "json: cannot write a string that is not UTF-8");
+void lua_json_write_text(struct bytes text, struct buffer *out) {
   buffer_append_byte(out, '"');
   for (const uint8_t *at; (at = memchr(text.data, DELETE, text.len)) != NULL;) {
     size_t len = (size_t)(at - text.data);
@@ -57,6 +56,11 @@ static void write_string(lua_State *L, struct bytes text, struct buffer *out) {
   }
   json_write_text(out, text);
   buffer_append_byte(out, '"');
+}
+
+static void write_string(lua_State *L, struct bytes text, struct buffer *out) {
+  if (!utf8_valid(text)) REFUSE(L, "json: cannot write a string that is not UTF-8");
+  lua_json_write_text(text, out);
 }
 
 static void write_value(lua_State *L, int index, struct buffer *out, int depth);
@@ -92,7 +96,7 @@ static void push_field(lua_State *L, struct buffer *out) {
   size_t len = out->len;
   lua_pushvalue(L, key);
   if (lua_type(L, key) == LUA_TNUMBER) {
-    write_number(L, key, out);
+    lua_json_write_number(L, key, out);
     lua_push_bytes(L, bytes_make(out->data + len, out->len - len));
     lua_replace(L, key);
     out->len = len;
@@ -170,7 +174,7 @@ static void write_value(lua_State *L, int index, struct buffer *out, int depth) 
   else if (type == LUA_TSTRING)
     write_string(L, lua_check_bytes(L, index), out);
   else if (type == LUA_TNUMBER)
-    write_number(L, index, out);
+    lua_json_write_number(L, index, out);
   else if (type == LUA_TBOOLEAN)
     buffer_append_text(out, lua_toboolean(L, index) ? "true" : "false");
   else if (type == LUA_TNIL || (type == LUA_TLIGHTUSERDATA && lua_touserdata(L, index) == NULL))
