@@ -117,6 +117,51 @@ describe("a stall", function()
     assert.equal("fail", result.verdict)
   end)
 
+  for past, prepare in pairs {
+    ["has never asked for a lease"] = function() end,
+    ["was refused a lease"] = function(_, take) assert(not take "hold") end,
+    ["has released its lease"] = function(c, take)
+      assert(take "own")
+      c.kv.delete "own"
+    end,
+  } do
+    it(("discards a missed deadline of a worker that %s, beside a holder #long"):format(past), function()
+      local result <const> = under("stall_worker", function(c)
+        local function take(key) return c:connect():put(key, "taken", { if_none_match = "*", ttl = "5s" }).ok end
+        c:worker("holder", function() assert(take "hold") end):join()
+        local late <const> = c:worker("late", function()
+          prepare(c, take)
+          kv.sleep "1s"
+          local deadline <const> = kv.now() + 50000
+          write_often(c)
+          assert(kv.now() < deadline, "too slow")
+        end)
+        kv.sleep "500ms"
+        c:nemesis(PAUSES)
+        late:join()
+      end)
+      assert.matches("late was stalled for [^\n]*, and a deadline has passed.*too slow", result.why)
+      assert.is_true(result.is_discarded)
+    end)
+  end
+
+  it("discards no failure of a holder that is stalled just before its release #long", function()
+    local result <const> = under("stall_worker", function(c)
+      local holder <const> = c:worker("holder", function()
+        for _ = 1, 20 do
+          c:connect():put("hold", "holder", { if_none_match = "*", ttl = "5s" })
+          c.kv.delete "hold"
+        end
+        error("a bug at " .. os.time())
+      end)
+      contend(c)
+      c:nemesis(PAUSES)
+      holder:join()
+    end)
+    assert.matches("a bug at .*holder was stalled", result.why)
+    assert.equal("fail", result.verdict, result.why)
+  end)
+
   it("discards a failure while the workers are frozen, even after an earlier takeover #long", function()
     local faults <const> = {}
     for i = 1, 2 do faults[i] = { at = 0, name = "stall_worker", lasts = 500, seed = 1, nemesis = 1 } end

@@ -75,9 +75,14 @@ local function is_lease(cluster, write)
   return is_conditional
 end
 
+-- Returns whether a worker has taken a lease and not released it. The attempts of its rivals do not change that.
 local function has_had_lease(cluster, worker)
+  local own <const> = {}
   for _, op in ipairs(cluster.history) do
-    if op.sent_by == worker.name and op.key and excuses.is_expiring(op) and is_lease(cluster, op) then return true end
+    if op.sent_by == worker.name then table.insert(own, op) end
+  end
+  for _, write in next, find_expiring(own) do
+    if is_lease(cluster, write) then return true end
   end
   return false
 end
