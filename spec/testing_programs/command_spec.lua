@@ -149,6 +149,24 @@ describe("kvserver --test", function()
     end)
   end
 
+  for when, number in pairs { before = 1, after = 4 } do
+    it(("stops at an interrupt of a run without faults %s its single fault #long"):format(when), function()
+      dir:write("app.sh", ([[
+        echo >>runs; until curl -sf $KVSERVER_URL/kv/add -d '{"key":"n"}'; do :; done
+        test $(wc -l <runs) != %d || { touch waiting; exec sleep 1000; }]]):format(number))
+      local run <close> = start(dir, with("--fault", "lose_response:1", "--report", "r", "--junit", "j.xml"),
+        ". ./app.sh")
+      wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
+      run:kill "sigint"
+      local done <const> = run:wait()
+      assert.equal(130, done.code, done.stderr)
+      assert.equal(number, #dir:read "runs")
+      assert.not_matches("FAIL", done.stdout)
+      assert.matches("INTERRUPTED: ", done.stdout)
+      assert.matches("the run was interrupted", dir:read "j.xml")
+    end)
+  end
+
   it("prints and writes the groups so far when it is interrupted #long", function()
     dir:write("app.sh", [[
       echo >>runs; curl -s $KVSERVER_URL/kv/k

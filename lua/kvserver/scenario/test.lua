@@ -222,6 +222,7 @@ local function run_compared(options, signal)
   baseline.run()
   if baseline.expected then baseline.run() end -- a program that hangs without its fault must not do so twice
   local result <const> = baseline:judge(function(expected)
+    if signal.code then return { name = run.name(options.fault), world = "sim", wall_ms = 0 } end
     options.expected = expected
     return run_aloud(options, signal)
   end, function(result)
@@ -229,7 +230,9 @@ local function run_compared(options, signal)
     print "a part of the data differs even without faults; the run is repeated"
   end)
   pool:close()
-  if result.verdict == "pass" and not baseline.expected then
+  if signal.code then
+    result.verdict, result.why = "skipped", "the run was interrupted"
+  elseif result.verdict == "pass" and not baseline.expected then
     result.verdict = "undecided"
     result.why = ("no run without faults has left data to compare%s\n%s"):format(why and ": " .. why or "",
       summary.WITHOUT_DATA)
