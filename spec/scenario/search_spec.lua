@@ -191,9 +191,18 @@ describe("a plain run of a scenario", function()
     assert.matches("\nPASS: s, seeds 1 to 4, ", done.stdout)
   end)
 
+  it("gives up on a second seed after ten costly ones, and says what it has not tested #long", function()
+    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)
+      if kv.seed() > 1 then by_chance "no luck" end]]
+    assert.equal(0, done.code)
+    assert.matches("\nPASS: s, seeds 1 to 10, ", done.stdout)
+    assert.matches("\n  not tested: stalls and lost requests, because only seed 1 has passed", done.stdout)
+  end)
+
   it("tries a seed with stalls even if its first seed uses up the budget #long", function()
     local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)]]
     assert.matches("\nPASS: s, seeds 1 to 2, ", done.stdout)
+    assert.not_matches("not tested", done.stdout)
   end)
 
   it("is undecided if its first seed fails in a new process #long", function()

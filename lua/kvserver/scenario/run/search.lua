@@ -279,6 +279,10 @@ local function continue(program, first, jobs)
   self.jobs = jobs or self.jobs
   self:add(first)
   self:run()
+  if first.has_clients and first.verdict == "pass" and self:count "pass" == 1 then
+    self.blind_spots.seeds = ("stalls and lost requests, because only seed %d has passed, which has none"):format(
+      first.seed)
+  end
   local failure <const> = self.first.fail
   local is_alone <const> = self.done > 1 and self:count "skipped" == self.done - 1 and first.verdict ~= "skipped"
   if not failure and not is_alone then return self end
