@@ -1,7 +1,8 @@
 --- Compares the keys of an imported file with each other, and with the keys of the cluster.
 --
 --     local keys <close> = comparison.open()
---     keys:add_from_file("a", "1", nil, nil, 7, 1)
+--     local add <const> = transfer.collector(input, keys.records.core, options)
+--     add(7, "a", "1")
 --     keys:add_from_cluster(node, to, "")
 --     for key, change, position in keys:each(input) do print(change, key) end   --> added a
 --
@@ -11,13 +12,11 @@ local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
-local types = require "kvserver.types"
+local transfer = require "kvserver.transfer"
 local values = require "kvserver.base.values"
 
 local M = {}
 
-local RECORD <const> = ">zBi8i8i8" -- the key, its origin, the line, the hash, and the position
-local IN_FILE <const>, STORED <const>, EXPIRES <const> = 1, 2, 3
 local PREFIXES_MAX <const> = 128 -- each costs a request; a token has at most 100 grants
 local PREFIX_BYTES_MAX <const> = 1024 -- a prefix must fit into a URL
 
@@ -26,41 +25,13 @@ Comparison.__index = Comparison
 
 --- Begins a comparison.
 -- @tparam[opt] boolean has_unique_keys true: the file must not repeat a key, even with the same value
--- @return the comparison, a `<close>` value
+-- @return the comparison, a `<close>` value. Its sorter `records` takes the keys of the file from a collector
 function M.open(has_unique_keys)
   return setmetatable({ records = sorter.open(), has_unique_keys = has_unique_keys }, Comparison)
 end
 
 function Comparison:__close()
   local _ <close> = self.records
-end
-
--- A NUL ends the key of a record. These escapes keep the order of the keys.
-local ESCAPED <const>, UNESCAPED <const> = { ["\0"] = "\1\1", ["\1"] = "\1\2" }, { ["\1\1"] = "\0", ["\1\2"] = "\1" }
-
-local function pack(key, ...)
-  return RECORD:pack(types.has_any(key, "\1") and key:gsub("[\0\1]", ESCAPED) or key, ...)
-end
-
-local function unescape(key, ...)
-  return key:find("\1", 1, true) and key:gsub("\1.", UNESCAPED) or key, ...
-end
-
--- A key with a TTL never equals a stored key, because the import starts its TTL again.
-local function hash_of(value, flags, ttl_ms)
-  local hash <const> = types.hash(value)
-  return (flags or ttl_ms) and types.hash(("%d %s %s"):format(hash, flags, ttl_ms)) or hash
-end
-
---- Adds a key of the file.
--- @tparam string key
--- @tparam string value
--- @tparam ?string flags
--- @tparam ?string ttl_ms
--- @tparam integer line
--- @tparam integer position any number, which `each` returns
-function Comparison:add_from_file(key, value, flags, ttl_ms, line, position)
-  self.records:add(pack(key, IN_FILE, line, hash_of(value, flags, ttl_ms), position))
 end
 
 --- Adds the keys that the cluster has below a prefix.
@@ -70,14 +41,14 @@ end
 function Comparison:add_from_cluster(node, to, prefix)
   local file <close> = spool.open()
   listing.download(node, spelling.of(prefix), file)
-  local has_keys = false
+  local records <const>, has_keys = self.records.core, false
   for key, value, flags in listing.entries(file) do
     has_keys = true
-    self.records:add(pack(spelling.bytes(key), STORED, 0, hash_of(value, flags), 0))
+    transfer.add_stored(records, spelling.bytes(key), value, flags)
   end
   if not has_keys then return end
   for key in listing.expiring_keys(to, spelling.of(prefix)) do
-    self.records:add(pack(spelling.bytes(key), EXPIRES, 0, 0, 0))
+    transfer.add_expiring(records, spelling.bytes(key))
   end
 end
 
@@ -87,30 +58,15 @@ end
 -- @treturn function an iterator that returns a key, what an import does to it ("added", "changed", "unchanged" or
 --   "removed"), and its first position in the file
 function Comparison:each(input)
-  local next_record <const> = self.records:each()
-  local function next_fields()
-    local record <const> = next_record()
-    if record then return unescape(RECORD:unpack(record)) end
-  end
-  local following, origin, line, hash, position = next_fields()
-  return function()
-    if not following then return nil end
-    local key <const>, first_line <const>, first_hash <const>, first_position <const> = following, line, hash, position
-    local change = origin == IN_FILE and "added" or "removed"
-    while true do
-      following, origin, line, hash, position = next_fields()
-      if following ~= key then return key, change, first_position end
-      if origin == IN_FILE and self.has_unique_keys then
-        input:fail(line, "another path in line %d also has the name %s; rename one of them", first_line,
-          spelling.quote(spelling.of(key)))
-      elseif origin == IN_FILE and hash ~= first_hash then
-        input:fail(line, "the key %s already has another value in line %d; remove one of them",
-          spelling.quote(spelling.of(key)), first_line)
-      elseif origin ~= IN_FILE and change ~= "removed" then
-        change = origin == STORED and hash == first_hash and "unchanged" or "changed" -- EXPIRES comes last
-      end
+  return transfer.changes(self.records.core, function(key, line, first_line, is_same)
+    if self.has_unique_keys then
+      input:fail(line, "another path in line %d also has the name %s; rename one of them", first_line,
+        spelling.quote(spelling.of(key)))
+    elseif not is_same then
+      input:fail(line, "the key %s already has another value in line %d; remove one of them",
+        spelling.quote(spelling.of(key)), first_line)
     end
-  end
+  end)
 end
 
 --- Collects a few prefixes that cover the keys of a file, so that a small file is not compared with the whole cluster.

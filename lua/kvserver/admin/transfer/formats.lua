@@ -23,6 +23,7 @@ local env = require "kvserver.admin.transfer.env"
 local json = require "kvserver.json"
 local json_formats = require "kvserver.admin.transfer.json_formats"
 local source = require "kvserver.admin.transfer.source"
+local transfer = require "kvserver.transfer"
 
 local M = {}
 
@@ -73,7 +74,7 @@ local function guess(input, begins_as_env)
     if text:find "^%s*[^%s#]" then
       count = count + 1
       if not first then first, first_text = line, text end
-      if env.assignment(text) then
+      if transfer.is_assignment(text) then
         -- A quoted value can contain any lines, also one that looks like a header.
         if text:find "['\"]" then return "env" end
         has_assignment = true -- or a line above the header of CSV, such as sep=;
@@ -101,7 +102,7 @@ function M.recognize(input, given)
   -- Only the first line with text is tested, because the binary keys in a CSV export have NULs.
   if (input.head:match "[^\r\n][^\n]*" or ""):find("\0", 1, true) then input:fail(1, "%s", source.NOT_TEXT) end
   -- The first key of a .env file can look like a comment in JSON (//a).
-  local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
+  local begins_as_env <const> = transfer.is_assignment(input.head:match "^[^%s=]*=?")
   if not begins_as_env then refuse_responses(input, given) end
   input.named_format, input.format = given, given or guess(input, begins_as_env)
   return input.format

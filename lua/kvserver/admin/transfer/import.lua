@@ -15,82 +15,55 @@ local comparison = require "kvserver.admin.transfer.comparison"
 local errors = require "kvserver.errors"
 local formats = require "kvserver.admin.transfer.formats"
 local json = require "kvserver.json"
-local json_formats = require "kvserver.admin.transfer.json_formats"
 local link = require "kvserver.admin.transfer.link"
 local plan = require "kvserver.admin.transfer.plan"
 local progress = require "kvserver.base.progress"
+local queue = require "kvserver.admin.transfer.queue"
 local rights = require "kvserver.admin.transfer.rights"
 local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
+local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
-local values = require "kvserver.base.values"
 
 local M = {}
 
-local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 315360000000 -- as in the HTTP API
-local KEY_BYTES_MAX <const> = 65535 -- no node accepts more
 local TOO_LARGE <const> = 413
-local LARGE_BYTES <const> = 4 << 20 -- the garbage from copies of a larger value would dominate the memory
 
 -- ---- phase 1 ----
 
--- Returns a key as an item: the line of its step in a plan. With `is_conditional`, it writes only a missing key.
-local function item_of(input, line, key, value, flags, ttl_ms, is_conditional)
-  local ending = "}"
-  local condition <const> = is_conditional and '{"key":' .. types.json_string(key) .. ',"modified":0}' or ""
-  if ttl_ms then
-    local ms <const> = ttl_ms:find "^%d+$" and tonumber(ttl_ms) or 0
-    if ms < TTL_MS_MIN or ms > TTL_MS_MAX then
-      input:fail(line, "ttl_ms: expected an integer from %d to %d, got %s", TTL_MS_MIN, TTL_MS_MAX,
-        values.quote(ttl_ms))
-    end
-    if flags then input:fail(line, "a key cannot have both flags and ttl_ms") end
-    ending = (',"ttl_ms":%d}'):format(ms)
-  elseif flags then
-    return ('%s\t{"KV":{"Verb":%s,"Key":%s,"Flags":%s,"Value":"%s"}}\n'):format(condition,
-      is_conditional and '"cas","Index":0' or '"set"', types.json_string(key), flags, types.base64_encode(value))
-  end
-  local fields <const> = json_formats.key_and_value(key, value, true)
-  if not is_conditional then return "{" .. fields .. ending .. ",\n" end
-  return condition .. '\t{"put"' .. fields:sub(#'"key"' + 1) .. ending .. "\n"
-end
-
--- Returns the function that takes each key of the file. `name` is the spelling of `key`.
-local function collector(job, input)
-  local largest <const>, prefix <const>, previous = job.largest, job.prefix, ""
-  return function(line, name, value, flags, ttl_ms)
-    if name == "" then input:fail(line, "the key is empty") end
-    if #value > largest.value.bytes then input:check_size(line, #value) end
-    if input.ignores_ttl then ttl_ms = nil end
-    local key, why = types.unspell_key(name)
-    if not key then input:fail(line, "the key %s: %s", values.quote(name), why) end
-    job.repeats_prefix = job.repeats_prefix and key:sub(1, #prefix) == prefix
-    key = prefix .. key
-    name = spelling.of(key)
-    if #key > KEY_BYTES_MAX then
-      input:fail(line, "%s: expected a key of up to %d bytes", spelling.quote(name), KEY_BYTES_MAX)
-    elseif not job.may_write(key) then
+-- Returns the function that checks the rights for each key, and notes it for the comparison; nil if neither is needed.
+local function key_checker(job, input)
+  if job.may_write(job.prefix) and not job.cover then return nil end
+  return function(line, key, name)
+    if not job.may_write(key) then
       input:fail(line, "forbidden: the token may not write the key %s", spelling.quote(name))
-    elseif job.keeps and not job.may_read(key) then
+    end
+    local grant <const> = job.cover and job.may_read(key)
+    if grant then
+      job.cover(key, #grant)
+    elseif job.keeps then
       input:fail(line, "forbidden: the token may not read the key %s, so it cannot check whether the key exists",
         spelling.quote(name))
-    elseif name ~= key then
-      if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
-      job.first_binary = job.first_binary or job.count + 1
     end
-    if #value > LARGE_BYTES then collectgarbage() end
-    local item <const> = item_of(input, line, name, value, flags, ttl_ms, job.keeps)
-    job.items:write(item)
-    job.count, job.has_flags = job.count + 1, job.has_flags or flags ~= nil
-    job.keys:add_from_file(key, value, flags, ttl_ms, line, job.count)
-    local grant <const> = job.cover and job.may_read(key)
-    if grant then job.cover(key, #grant) end
-    job.is_sorted, previous = job.is_sorted and previous < key, key
-    if #key > largest.key.bytes then largest.key = { bytes = #key, line = line, key = name, value = "" } end
-    if #value > largest.value.bytes then largest.value = { bytes = #value, line = line, key = name, value = value } end
-    if #item > largest.item.bytes then largest.item = { bytes = #item, line = line, key = name, value = value } end
   end
+end
+
+-- Reads the file, and passes its items to on_items(kind, items, count). Sets the fields `count`, `is_sorted`,
+-- `repeats_prefix` and `largest` of the job.
+local function read_items(job, input, format, progress_line, on_items)
+  job.largest = { key = { bytes = 0 }, value = { bytes = 0 }, item = { bytes = 0 } }
+  local add <const>, count <const>, finish <const> = transfer.collector(input, job.keys.records.core, {
+    prefix = job.prefix, is_conditional = job.keeps, ignores_ttl = input.ignores_ttl,
+    block_bytes = spool.BLOCK_BYTES, block_items = plan.BATCH_STEPS_MAX,
+    on_items = on_items, on_key = key_checker(job, input),
+    on_largest = function(part, bytes, line, key, value)
+      job.largest[part] = { bytes = bytes, line = line, key = key, value = part == "key" and "" or value }
+    end,
+  })
+  function input.on_block(share) progress_line:show("checked %.0f%%, %d keys", 100 * share, count()) end
+  format.read(input, add)
+  job.count, job.is_sorted, job.repeats_prefix = count(), finish()
 end
 
 -- Lets the node check the largest key, value and item against its limits. The second entry of each request is invalid,
@@ -98,10 +71,10 @@ end
 local function check_limits(job, input, to)
   for _, name in ipairs { "key", "value", "item" } do
     local entry <const> = job.largest[name]
-    if entry.bytes > LARGE_BYTES then collectgarbage() end
+    if entry.bytes > transfer.LARGE_BYTES then collectgarbage() end
     local is_item <const> = name == "value" and entry.value == job.largest.item.value -- it is sent only once
     local body <const> = entry.line and not is_item
-      and ('{"entries":[{%s},0]}'):format(json_formats.key_and_value(entry.key, entry.value, true))
+      and ('{"entries":[{%s},0]}'):format(transfer.key_and_value(entry.key, entry.value))
     local envelope <const> = job.keeps and '{"if":[],"then":[]}' or '{"entries":[]}'
     local padding <const> = name == "item" and body and entry.bytes + #envelope - #body or 0
     local response <const> = body and to:send("POST", "/kv/mput", { body = body .. (" "):rep(padding) })
@@ -124,7 +97,7 @@ end
 
 -- Adds `keys`, `added`, `changed` and `removed` to the result. Returns the set of the positions of the items to send.
 local function find_changes(job, input, prunes, result)
-  local needed <const>, unreadable = {}, 0
+  local needed <const>, unreadable = transfer.positions(), 0
   result.keys, result.added, result.changed, result.removed = 0, json.array {}, json.array {}, json.array {}
   for key, found, position in job.keys:each(input) do
     local change = found
@@ -132,7 +105,7 @@ local function find_changes(job, input, prunes, result)
     if change ~= "removed" then result.keys = result.keys + 1 end
     if change == "added" or change == "changed" and not job.keeps then
       table.insert(result[change], spelling.of(key))
-      needed[position] = prunes or job.keeps
+      needed:add(position)
     elseif change == "removed" and prunes then
       if not job.may_write(key) then
         errors.raise("forbidden", "the token may not remove the key " .. spelling.quote(spelling.of(key)))
@@ -172,25 +145,28 @@ end
 
 -- ---- phase 3 ----
 
--- Writes all items, or only those at the positions that are `needed`, and then the removals.
-local function write(job, to, needed, removed)
-  local steps <close> = plan.open(to)
-  -- A cluster with old data refuses binary keys or flags while a missing member keeps its command level low. Then the
-  -- import must fail before it writes other keys.
-  local kind <const> = job.keeps and "native" or "put"
-  local first_binary <const>, flagged <const> = steps:lane(kind), steps:lane "consul"
-  local others <const>, removals <const> = steps:lane(kind), steps:lane "delete"
-  job.items:rewind()
-  for position = 1, job.count do
-    local item <const> = job.items:read "L"
-    if not needed or needed[position] then
-      local is_flagged <const> = job.has_flags and item:find('\t{"KV"', 1, true)
-      local lane <const> = position == job.first_binary and first_binary or is_flagged and flagged or others
-      lane:add(item)
-    end
+-- Returns the lanes for each kind of items, and for the removals. A cluster with old data refuses binary keys or flags
+-- while a missing member keeps its command level low. Then the import must fail before it writes other keys.
+local function open_lanes(steps, keeps)
+  local kind <const>, lanes <const> = keeps and "native" or "put", {}
+  lanes.first_binary = steps:lane(kind)
+  lanes.flagged = steps:lane "consul"
+  lanes.other = steps:lane(kind)
+  lanes.removals = steps:lane "delete"
+  return lanes
+end
+
+-- While the keys are compared, the items wait in a queue. Each text of the queue is a block behind this header.
+local HEADER <const> = "<s1I4" -- the kind of the items, and their number
+
+local function add_needed(lanes, waiting, needed)
+  local position = 1
+  for block in waiting:texts() do
+    local kind <const>, count <const>, start <const> = HEADER:unpack(block)
+    local items <const>, needed_count <const> = needed:select(block:sub(start), position)
+    if needed_count > 0 then lanes[kind]:add(items, needed_count) end
+    position = position + count
   end
-  for _, key in ipairs(removed) do removals:add(types.json_string(key) .. ",\n") end
-  steps:send { name = "import", on_conflict = function(key) job.existing[key] = true end }
 end
 
 --- Imports a file. Raises an error if that fails.
@@ -210,36 +186,42 @@ function M.run(node, path, options)
   local result <const> = { format = formats.recognize(input, options.format) }
   local to <close> = link.open(node)
   local line <close> = progress.open()
-  local items <close> = spool.open()
+  local steps <close> = plan.open(to)
+  local waiting <close> = queue.new()
   local format <const> = formats.by_name[result.format]
   local keys <close> = comparison.open(format.has_unique_keys)
-  local job <const> = {
-    prefix = prefix, items = items, keys = keys, count = 0, has_flags = false, is_sorted = true, repeats_prefix = true,
-    largest = { key = { bytes = 0 }, value = { bytes = 0 }, item = { bytes = 0 } },
-    keeps = options.keep_existing or nil, existing = {},
-  }
+  local job <const> = { prefix = prefix, keys = keys, keeps = options.keep_existing or nil, existing = {} }
   job.may_write, job.may_read = rights.of(node)
   local covering
   if (options.dry_run or job.keeps) and not prunes then job.cover, covering = comparison.covering_prefixes() end
-  function input.on_block(share) line:show("checked %.0f%%, %d keys", 100 * share, job.count) end
-  format.read(input, collector(job, input))
+  local compares <const>, lanes <const> = prunes or options.dry_run or job.keeps, open_lanes(steps, job.keeps)
+  read_items(job, input, format, line, function(kind, items, count)
+    if not compares then
+      lanes[kind]:add(items, count)
+    elseif not options.dry_run then
+      waiting:push(HEADER:pack(kind, count) .. items)
+    end
+  end)
   if prunes and input.open_line and job.count > 0 then
     input:fail(input.open_line, "the last line has no end, so the file may be cut, and pruning would remove the keys "
       .. "that it has lost; if it is complete, add a line end")
   end
   check_limits(job, input, to)
 
-  local needed
-  if prunes or options.dry_run or job.keeps then
+  if compares then
     for _, compared in ipairs(prunes and { prefix } or covering()) do keys:add_from_cluster(node, to, compared) end
-    needed = find_changes(job, input, prunes, result)
+    local needed <const> = find_changes(job, input, prunes, result)
     if result.removed[1] then check_removal(job, input, result) end
+    add_needed(lanes, waiting, needed)
   else
     result.keys = count_keys(job, input)
   end
   if result.keys == 0 then arguments.warn(input.name .. ": the file has no keys") end
   line:erase()
-  if not options.dry_run then write(job, to, needed, result.removed or {}) end
+  if options.dry_run then return result end
+
+  for _, key in ipairs(result.removed or {}) do lanes.removals:add(types.json_string(key) .. ",\n") end
+  steps:send { name = "import", on_conflict = function(key) job.existing[key] = true end }
   if next(job.existing) then
     local added <const> = json.array {}
     for _, key in ipairs(result.added) do added[#added + 1] = not job.existing[key] and key or nil end

@@ -15,6 +15,7 @@ local json_stream = require "kvserver.admin.transfer.json_stream"
 local mistake = require "kvserver.base.mistake"
 local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
+local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -31,14 +32,6 @@ local USE_TREE <const> = "if the file has nested settings, pass --format tree"
 -- ---- records: objects with a key and a value ----
 
 local USED <const> = { "key", "value", "value_base64", "flags", "ttl_ms" }
-local IS_USED <const> = {}
-for _, name in ipairs(USED) do IS_USED[name] = true end
--- The fields in which kvserver, Consul and etcd describe the history of a key. An import begins a new history.
-local HISTORY <const> = {
-  created = true, modified = true, createindex = true, modifyindex = true, lockindex = true, create_revision = true,
-  mod_revision = true, version = true,
-}
-local LEASES <const> = { lease = true, expires_in_ms = true, session = true }
 
 -- Returns the program that has written a record with these field names: "consul", "etcd" or "kvserver"; nil if no field
 -- shows it. `names` has the names in lower case as its keys, and can be nil.
@@ -50,62 +43,42 @@ local function origin_of(names)
   return nil
 end
 
--- Returns whether a record of kvserver, Consul or etcd can have a field with this name in lower case.
-local function is_record_field(name)
-  return IS_USED[name] or HISTORY[name] or LEASES[name]
-end
-
 local function kind_of(value)
   return value == null and "null" or type(value) ~= "table" and values.quote(value) or value[0] and "a list"
     or "an object"
 end
 
--- Returns a record with names in lower case, and with only the fields in USED; then the set of all its names.
-local function tidy(input, line, record)
-  local clean <const>, names <const>, leases <const>, unknown, is_nested = {}, {}, {}, nil, false
-  for name, value in pairs(record) do
-    local lower = name:lower()
-    names[lower] = true
-    if clean[lower] then input:fail(line, "the field %s occurs twice", lower) end
-    if type(value) == "table" and IS_USED[lower] then
-      value = lower == "value" and value.base64 and next(value, next(value)) == nil and value.base64 -- from -o json
-        or input:fail(line, "%s: expected a string, got %s; write it as a string, or %s", name, kind_of(value),
-          USE_TREE)
-      lower = "value_base64"
-    end
-    if IS_USED[lower] then
-      clean[lower] = value ~= null and value or nil
-    elseif LEASES[lower] then
-      leases[#leases + 1] = value ~= null and value or nil
-    elseif lower == "ttl" or lower == "tll" or lower == "ttlms" then
-      input:fail(line, "%s", mistake.unknown("field", lower, USED))
-    elseif not HISTORY[lower] then
-      if not unknown or name < unknown then unknown = name end
-      is_nested = is_nested or type(value) == "table" and value ~= null
-    end
+-- Raises an error if a record is invalid. Takes the results of Stream:record, and returns the first two.
+local function check_record(input, line, record, names, remarks)
+  if not remarks then
+    if names and not record.key then input:fail(line, "expected the field key") end
+    return record, names
   end
-  if not clean.key then input:fail(line, "expected the field key") end
-  if not clean.ttl_ms then
-    for _, lease in ipairs(leases) do input:check_lease(line, lease) end
+  if remarks.twice then input:fail(line, "the field %s occurs twice", remarks.twice) end
+  if remarks.nested then
+    input:fail(line, "%s: expected a string, got %s; write it as a string, or %s", remarks.nested,
+      kind_of(remarks.nested_value), USE_TREE)
   end
-  if unknown then
+  if remarks.misspelled then input:fail(line, "%s", mistake.unknown("field", remarks.misspelled, USED)) end
+  if not record.key then input:fail(line, "expected the field key") end
+  if not record.ttl_ms then input:check_lease(line, remarks.lease) end
+  local unknown <const> = remarks.unknown
+  if unknown and input.named_format ~= input.format then
     input:doubt(line, input.format, ("unknown field %s%s; %sremove it"):format(values.quote(unknown),
-      mistake.suggestion(unknown:lower(), USED), is_nested and USE_TREE .. "; otherwise " or ""),
+      mistake.suggestion(unknown:lower(), USED), remarks.has_sections and USE_TREE .. "; otherwise " or ""),
       "to ignore such fields")
   end
-  return clean, names
+  return record, names
 end
 
--- Returns the results of `tidy`; only the record if it is tidy already.
-local function read_record(input, stream)
-  local line <const>, record <const> = stream.line, stream:value()
-  if type(record) ~= "table" or record[0] then
-    input:fail(line, "expected an object with the fields key and value, got %s", kind_of(record))
+-- Returns a record with only the fields in USED. If it had other fields or other spellings, also returns the set of its
+-- names in lower case.
+local function read_record(input, stream, line)
+  local record <const>, names <const>, remarks <const> = stream:record()
+  if not record then
+    input:fail(line, "expected an object with the fields key and value, got %s", kind_of(stream:value()))
   end
-  for name, value in next, record do
-    if not IS_USED[name] or type(value) ~= "string" then return tidy(input, line, record) end
-  end
-  return record
+  return check_record(input, line, record, names, remarks)
 end
 
 local function decode(input, line, name, text)
@@ -145,7 +118,7 @@ local function emit_record(input, line, record, emit, is_encoded)
 end
 
 local function expect_end(input, stream)
-  if stream:peek() then input:fail(stream.line, "expected nothing after the end of the JSON value") end
+  if stream:peek() then input:fail(stream:line(), "expected nothing after the end of the JSON value") end
 end
 
 -- Returns whether a value is the base64 of a text.
@@ -174,7 +147,7 @@ local function read_text_records(input, stream, next_record, emit)
     return ("pass --format %s to decode the base64"):format(has_encoded_keys and "etcd" or "consul")
   end
   for line in next_record do
-    local record <const>, names <const> = read_record(input, stream)
+    local record <const>, names <const> = read_record(input, stream, line)
     if needs_check and (names or record.flags) and is_foreign(stream, record, names) then
       needs_check, foreign_line = base64_decode(record.value or "") ~= nil, foreign_line or line
       has_encoded_keys = has_encoded_keys or origin_of(names) == "etcd" and is_encoded_text(record.key)
@@ -192,13 +165,8 @@ local function read_text_records(input, stream, next_record, emit)
 end
 
 function M.jsonl.read(input, emit)
-  local stream <const>, is_first = json_stream.open(input), true
-  local function next_record()
-    if not is_first then stream:skip_comma() end
-    is_first = false
-    return stream:peek() and stream.line
-  end
-  read_text_records(input, stream, next_record, emit)
+  local stream <const> = json_stream.open(input)
+  read_text_records(input, stream, stream:sequence(), emit)
 end
 
 function M.json.read(input, emit)
@@ -206,8 +174,8 @@ function M.json.read(input, emit)
   if stream:peek() == ARRAY then
     read_text_records(input, stream, stream:items(), emit)
   else
-    for key, line in stream:fields() do
-      local nested <const> = NESTED[stream:peek()]
+    for key, line, start in stream:fields() do
+      local nested <const> = NESTED[start]
       local value <const> = not nested and stream:value()
       if nested or value == null then
         input:fail(line, "%s: expected a string, a number or a boolean, got %s; pass --format tree to store each leaf "
@@ -222,7 +190,7 @@ end
 -- ---- reading trees ----
 
 local function check_depth(input, stream, depth)
-  if depth > DEPTH_MAX then input:fail(stream.line, "expected at most %d levels of nesting", DEPTH_MAX) end
+  if depth > DEPTH_MAX then input:fail(stream:line(), "expected at most %d levels of nesting", DEPTH_MAX) end
 end
 
 -- Passes the JSON text of the next value to `add`, without white space and comments.
@@ -255,8 +223,8 @@ end
 local function read_section(input, stream, depth, prefix, emit)
   check_depth(input, stream, depth)
   local sections <const>, has_fields = {}, false
-  for name, line in stream:fields() do
-    local start <const>, path <const> = stream:peek(), prefix .. name
+  for name, line, start in stream:fields() do
+    local path <const> = prefix .. name
     has_fields = true
     if start == OBJECT then
       if sections[name] then input:fail(line, "the section %s occurs twice; merge them", spelling.quote(path)) end
@@ -304,8 +272,8 @@ end
 
 function M.consul.read(input, emit)
   local stream <const>, etcd_batch <const>, word_line, is_base64 = json_stream.open(input), {}, nil, input.named_format
-  local function read_key()
-    local line <const>, record <const>, names <const> = stream.line, read_record(input, stream)
+  local function read_key(line)
+    local record <const>, names <const> = read_record(input, stream, line)
     local value <const> = record.value
     if origin_of(names) == "etcd" then
       input:doubt(line, "consul", "the record comes from etcd; import it separately with --format etcd",
@@ -324,10 +292,10 @@ function M.consul.read(input, emit)
   repeat
     -- Unless the user has named the format, an object after a list can be jsonl, whose value must not be decoded.
     if stream:peek() == OBJECT and input.named_format then
-      read_key()
+      read_key(stream:line())
       stream:skip_comma()
     else
-      for _ in stream:items() do read_key() end
+      for line in stream:items() do read_key(line) end
     end
   until not stream:peek()
   check_batch(input, etcd_batch)
@@ -364,7 +332,9 @@ local function read_etcd_response(input, stream, emit, next_field, first, first_
     name = name:lower()
     if name == "kvs" and stream:peek() == ARRAY then
       has_list = true
-      for key_line in stream:items() do emit_etcd_record(input, key_line, emit, batch, read_record(input, stream)) end
+      for key_line in stream:items() do
+        emit_etcd_record(input, key_line, emit, batch, read_record(input, stream, key_line))
+      end
     elseif name == "events" then
       input:fail(line, "the output of etcdctl watch cannot be imported; export the keys with etcdctl get -w json")
     elseif name ~= "header" and name ~= "count" and name ~= "more" then
@@ -393,18 +363,18 @@ function M.etcd.read(input, emit)
   end
   repeat
     if stream:peek() == ARRAY then
-      for line in stream:items() do emit_loose(line, read_record(input, stream)) end
+      for line in stream:items() do emit_loose(line, read_record(input, stream, line)) end
     else
       -- A response can be too large for the memory, so its first field must show what the object is.
-      local line <const>, next_field <const> = stream.line, stream:fields()
+      local line <const>, next_field <const> = stream:line(), stream:fields()
       local name <const>, name_line <const> = next_field()
-      if name and is_record_field(name:lower()) then
+      if name and transfer.is_record_field(name) then
         local record <const> = { [name] = stream:value() }
         for other in next_field do
           if record[other] then input:fail(line, "the field %s occurs twice", values.quote(other)) end
           record[other] = stream:value()
         end
-        emit_loose(line, tidy(input, line, record))
+        emit_loose(line, check_record(input, line, transfer.json_record(record)))
         stream:skip_comma()
       else
         read_etcd_response(input, stream, emit, next_field, name, name_line)
@@ -433,9 +403,9 @@ end
 local ETCD_HEADER <const> = { cluster_id = true, member_id = true, revision = true, raft_term = true }
 
 local function recognize_object(input, stream)
-  local first_line <const>, seen <const>, count, is_record = stream.line, {}, 0, true
-  for name in stream:fields() do
-    local lower <const>, start <const> = name:lower(), stream:peek()
+  local first_line <const>, seen <const>, count, is_record = stream:line(), {}, 0, true
+  for name, _, start in stream:fields() do
+    local lower <const> = name:lower()
     if lower == "kvs" and start == ARRAY then return "etcd" end
     if lower == "header" and start == OBJECT then
       local first <const> = stream:fields()()
@@ -448,10 +418,10 @@ local function recognize_object(input, stream)
     if stream:value() == "kvserver-snapshot" and name == "format" then
       input:fail(first_line, "this file is a backup; make a new cluster from it with kvserver --restore")
     end
-    seen[lower], count, is_record = true, count + 1, is_record and is_record_field(lower)
+    seen[lower], count, is_record = true, count + 1, is_record and transfer.is_record_field(name)
     if count > FIELDS_SEEN_MAX then return "json" end
   end
-  local has_value <const>, is_one_line <const> = seen.value or seen.value_base64, stream.line == first_line
+  local has_value <const>, is_one_line <const> = seen.value or seen.value_base64, stream:line() == first_line
   local origin <const> = seen.key and origin_of(seen)
   if (origin == "consul" or origin == "etcd") and (has_value or is_record) then return "jsonl" end
   if stream:peek() and (is_one_line or seen.key) or seen.key and has_value and is_record then return "jsonl" end
@@ -475,14 +445,9 @@ end
 
 -- ---- writing ----
 
---- Returns the fields `key` and `value` or `value_base64` of a JSON object, as the HTTP API takes them.
--- @tparam string key its spelling
--- @tparam string value
--- @tparam[opt] boolean is_short true: a text is in base64, too, if its escapes need more room
--- @treturn string
-function M.key_and_value(key, value, is_short)
-  local text = json_string(value)
-  if text and is_short and #text > #value * 4 // 3 + #'_base64""' then text = nil end
+-- Returns the fields `key` and `value` or `value_base64` of a JSON object.
+local function key_and_value(key, value)
+  local text <const> = json_string(value)
   if text then return '"key":' .. json_string(key) .. ',"value":' .. text end
   return '"key":' .. json_string(key) .. ',"value_base64":"' .. types.base64_encode(value) .. '"'
 end
@@ -490,7 +455,7 @@ end
 M.jsonl.has_flags, M.jsonl.has_ttl, M.consul.has_flags = true, true, true
 
 function M.jsonl.entry(key, value, flags, ttl_ms)
-  return "{" .. M.key_and_value(key, value) .. (flags and ',"flags":' .. flags or "")
+  return "{" .. key_and_value(key, value) .. (flags and ',"flags":' .. flags or "")
     .. (ttl_ms and ',"ttl_ms":' .. ttl_ms .. "}\n" or "}\n")
 end
 

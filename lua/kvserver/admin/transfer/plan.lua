@@ -34,8 +34,10 @@ local M = {}
 --- The number of operations that fit into a transaction of Consul's API.
 M.CONSUL_OPERATIONS_MAX = 128
 
+--- The number of steps in another request. A larger command would delay the writes of other clients.
+M.BATCH_STEPS_MAX = 10000
+
 local CONFLICT <const>, TOO_LARGE <const> = 409, 413
-local BATCH_STEPS_MAX <const> = 10000 -- a larger command would delay the writes of other clients
 local CONSUL_TASKS <const> = 16 -- its transactions are small, so several must share each write to the disk
 local json_string <const> = types.json_string
 
@@ -276,7 +278,7 @@ end
 -- @return the lane
 function Plan:lane(kind, options)
   options = options or {}
-  local steps_max <const> = options.steps_max or kind == "consul" and M.CONSUL_OPERATIONS_MAX or BATCH_STEPS_MAX
+  local steps_max <const> = options.steps_max or kind == "consul" and M.CONSUL_OPERATIONS_MAX or M.BATCH_STEPS_MAX
   local lane <const> = setmetatable({
     plan = self, kind = kind, is_atomic = options.is_atomic, batches = queue.new(), sizes = {},
     steps_max = options.is_atomic and math.huge or steps_max,

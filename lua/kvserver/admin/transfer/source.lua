@@ -1,7 +1,7 @@
 --- The input of an import: a file that can be read several times, in blocks or in lines, without its byte order mark.
 --
 --     local input <close> = source.open "keys.csv"
---     for text, number, ending in input:lines() do print(number, text) end
+--     for text, number in input:lines() do print(number, text) end
 --
 -- The content of a pipe is copied to a temporary file first. Errors are raised as strings.
 local arguments = require "kvserver.base.arguments"
@@ -10,12 +10,13 @@ local progress = require "kvserver.base.progress"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
+local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
 
 local M = {}
 
 --- The largest value that a node can be configured to accept.
-M.VALUE_BYTES_MAX = 16 << 20
+M.VALUE_BYTES_MAX = transfer.VALUE_BYTES_MAX
 
 --- The message for a file in another encoding, or a binary file.
 M.NOT_TEXT = "not UTF-8 text; save the file as plain text in UTF-8, and a spreadsheet as CSV"
@@ -23,7 +24,7 @@ M.NOT_TEXT = "not UTF-8 text; save the file as plain text in UTF-8, and a spread
 local LINE_BYTES_MAX <const> = 65 << 20 -- fits the largest value in a .env file, even if each byte is escaped
 local PIECES_MAX <const> = 4096
 local BYTE_ORDER_MARK <const> = "\xEF\xBB\xBF"
-local CR <const> = 13
+local STEP_BYTES_MAX <const> = 4 << 20
 
 local Source = {}
 Source.__index = Source
@@ -84,6 +85,11 @@ function Source:rewind()
   files.seek(self.stream, self.name, "set", self.start)
 end
 
+--- Lets other tasks run.
+function Source.pause()
+  task.yield()
+end
+
 --- Reads the next bytes. Lets other tasks run, and tells the field `on_block`, if it is set, how far the file is read.
 -- @tparam[opt] integer bytes at least this many, unless the file ends
 -- @treturn ?string nil at the end of the file
@@ -92,6 +98,17 @@ function Source:block(bytes)
   local block <const> = files.read(self.stream, self.name, math.max(bytes or 0, spool.BLOCK_BYTES))
   if block and self.on_block then self.on_block(files.seek(self.stream, self.name) / self.bytes) end
   return block
+end
+
+--- Appends the next bytes to the unread part of a text. A long part doubles, so that its reader needs few attempts.
+-- @tparam string text the bytes before the position of the file
+-- @tparam integer at where their unread part begins
+-- @treturn ?string nil at the end of the file
+function Source:extend(text, at)
+  local pending <const> = #text - at
+  if pending > STEP_BYTES_MAX then collectgarbage() end -- the previous copy of the text
+  local block <const> = self:block(math.min(pending, STEP_BYTES_MAX))
+  return block and (at == 1 and text or text:sub(at)) .. block
 end
 
 --- Raises an error about a line of the file.
@@ -156,11 +173,17 @@ function Source:note(line, text)
   arguments.warn(texts.terminal(("%s: line %d: %s"):format(self.name, line, text)))
 end
 
+--- Raises the error about a line that is not UTF-8.
+-- @tparam integer line
+function Source:refuse_encoding(line)
+  self:fail(line, "%s", M.NOT_TEXT)
+end
+
 --- Raises an error unless a text of this line is UTF-8.
 -- @tparam integer line
 -- @tparam string text
 function Source:check_utf8(line, text)
-  if not types.utf8_valid(text) then self:fail(line, "%s", M.NOT_TEXT) end
+  if not types.utf8_valid(text) then self:refuse_encoding(line) end
 end
 
 -- Reads a line that has begun `bytes` before the position of the file, and is longer than a block. Finds its end first,
@@ -184,33 +207,32 @@ local function read_long_line(self, number, bytes)
   return text
 end
 
---- Reads the file from its beginning, line by line. If the last line has no end, the field `open_line` gets its number.
--- @treturn function an iterator that returns the text of a line, its number, and its line end
+--- Reads to the end of a line. If the last line has no end, the field `open_line` gets its number.
+-- @tparam string text the bytes before the position of the file
+-- @tparam integer at where the line begins in them
+-- @tparam integer number the number of the line
+-- @treturn ?string the line, and possibly its LF and more of the file; nil at the end of the file
+function Source:complete_line(text, at, number)
+  text = text:sub(at)
+  while #text <= spool.BLOCK_BYTES do
+    local block <const> = self:block()
+    if not block and text == "" then return nil end
+    if not block then
+      self.open_line = number
+      return text
+    end
+    text = text .. block
+    if block:find("\n", 1, true) then return text end
+  end
+  return read_long_line(self, number, #text)
+end
+
+--- Reads the file from its beginning, line by line.
+-- @return an iterator that returns the text of a line without its end, and its number. The readers of kvserver.transfer
+--   can continue it
 function Source:lines()
   self:rewind()
-  local buffer, at, number = "", 1, 0
-  return function()
-    local stop = buffer:find("\n", at, true)
-    while not stop and #buffer - at < spool.BLOCK_BYTES do
-      local block <const> = self:block()
-      if not block and at > #buffer then return nil end
-      if not block then self.open_line = number + 1 end
-      buffer, at = buffer:sub(at) .. (block or "\n"), 1
-      stop = buffer:find("\n", at, true)
-    end
-    if not stop then
-      local text <const> = read_long_line(self, number + 1, #buffer - at + 1)
-      local last = #text
-      while text:byte(last) == CR and last > 0 do last = last - 1 end
-      buffer, at, number = "", 1, number + 1
-      if last == #text then return text, number, "\n" end
-      return text:sub(1, last), number, text:sub(last + 1) .. "\n"
-    end
-    local first <const>, last = at, stop - 1
-    while last >= first and buffer:byte(last) == CR do last = last - 1 end
-    at, number = stop + 1, number + 1
-    return buffer:sub(first, last), number, last == stop - 1 and "\n" or buffer:sub(last + 1, stop)
-  end
+  return transfer.lines(self)
 end
 
 return M
