@@ -86,6 +86,24 @@ describe("kv.undo #long", function()
     assert.same({ z = "1" }, w:keys())
   end)
 
+  it("restores keys before it overwrites others, with or without flags", function()
+    for _, flags in ipairs { 0, 7 } do
+      local w <close> = world()
+      w:run("kv.put", "z", "moved")
+      w:put_flagged("a", "replaced", flags)
+      local path <const> = save(w, function() w:run("kv.move", "z", "a", { overwrite = true }) end)
+      spool.BLOCK_BYTES = 16
+      w:intercept(function(_, send)
+        local keys <const> = w:keys()
+        assert.is_true(keys.a == "moved" or keys.z == "moved")
+        return send()
+      end)
+      w:run("kv.undo", w.node:http():get("a").modified, { from = path })
+      assert.same({ a = "replaced", z = "moved" }, w:keys())
+      assert.equal(tostring(flags), w:flags "a")
+    end
+  end)
+
   it("reads values that do not fit into one response", function()
     local w <close> = world()
     local old <const> = {}

@@ -49,11 +49,17 @@ end
 
 local function lane_for(self, flags)
   if self.only_lane then return self.only_lane end
-  if not self.native then
+  if not self.native or flags and self.has_fence then
+    self.has_fence = false
     self.consul = self.steps:lane("consul", { steps_max = plan.CONSUL_OPERATIONS_MAX // STEP_OPERATIONS_MAX })
     self.native = self.steps:lane "native"
   end
   return flags and self.consul or self.native
+end
+
+--- Makes all further steps wait for the earlier ones.
+function Job:fence()
+  self.has_fence = true
 end
 
 --- Adds a step. Those without flags are sent last, in their order. Raises an error if the token may not write one of

@@ -25,6 +25,7 @@ local M = {}
 -- A change: its key as a word, which has no NUL; its number; its index; the hash of its value, or 0 for a deletion;
 -- 1 if the key had a lease or has expired; the offset and the size of the replaced value, or -1 if there was none.
 local RECORD <const> = ">zi8i8i8Bi8i8"
+local POSTPONED <const> = "%d %d %d %s %s\n" -- the version, the offset and size of the value, the flags, and the key
 local GROUP_KEYS <const> = 1000 -- their present entries are read together
 
 local function range_text(first, last)
@@ -129,6 +130,10 @@ local function is_unchanged(change, entry)
   return entry.modified == change.index and types.hash(entry.value) == change.hash
 end
 
+local function postpone(file, change, entry, flags)
+  file:write(POSTPONED:format(entry.modified, change.offset, change.size, flags or "", types.json_string(change.key)))
+end
+
 local function decide(run, change, entry)
   local value <const> = earlier_value(run, change)
   if not value and not entry.value then return end
@@ -143,20 +148,28 @@ local function decide(run, change, entry)
     return
   elseif not can_restore then
     run.work:keep(change.key)
+  elseif not entry.value then
+    run.restores_keys = true
+    run.work:step { { key = change.key, modified = 0, value = value, flags = flags } }
   elseif value then
-    run.restores_keys = run.restores_keys or not entry.value
-    run.work:step { { key = change.key, modified = entry.modified, value = value, flags = flags } }
+    postpone(run.overwrites, change, entry, flags)
   else
-    run.deletions:write(("%d %s\n"):format(entry.modified, types.json_string(change.key)))
+    postpone(run.deletions, change, entry)
   end
 end
 
--- Deletions come last. If the undo of a move is interrupted, no value is then missing from both places.
-local function add_deletions(run)
-  run.deletions:rewind()
-  for line in function() return run.deletions:read "l" end do
-    local modified <const>, key <const> = line:match "^(%d+) (.*)$"
-    run.work:step { { key = json.decode(key), modified = math.tointeger(modified), deletes = true } }
+-- Overwrites follow the restored keys, and deletions come last. If the undo of a move is interrupted, no value is then
+-- missing from both places.
+local function add_postponed(run, file)
+  run.work:fence()
+  file:rewind()
+  for line in function() return file:read "l" end do
+    local modified <const>, offset, size, flags, key = line:match "^(%d+) (%S+) (%d+) (%d*) (.*)$"
+    local value <const> = earlier_value(run, { offset = math.tointeger(offset), size = math.tointeger(size) })
+    run.work:step { {
+      key = json.decode(key), modified = math.tointeger(modified), value = value, deletes = not value,
+      flags = flags ~= "" and flags or nil,
+    } }
   end
 end
 
@@ -175,7 +188,8 @@ local function decide_all(run)
     count = count + #keys
     run.work.line:show("checked %d keys", count)
   until #keys < GROUP_KEYS
-  add_deletions(run)
+  add_postponed(run, run.overwrites)
+  add_postponed(run, run.deletions)
   return count
 end
 
@@ -212,10 +226,11 @@ function M.run(node, entries, options, on_changes)
   local work <close> = job.open(node, "undo")
   local records <close> = sorter.open()
   local values <close> = spool.open()
+  local overwrites <close> = spool.open()
   local deletions <close> = spool.open()
   local run <const> = {
     first = first, last = last, prefix = prefix, work = work, records = records, values = values, values_bytes = 0,
-    deletions = deletions, count = 0, leased = 0,
+    overwrites = overwrites, deletions = deletions, count = 0, leased = 0,
   }
   read_node(run, http, options.from and read_saved(run, options.from, http.last_cluster) or first - 1, now)
   if not run.has_changes then
