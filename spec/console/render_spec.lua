@@ -45,6 +45,30 @@ describe("a list of records", function()
       shown(PEERS, { format = "table", cell_max = 4 }))
   end)
 
+  it("is wrapped between characters, by their width", function()
+    local rows <const> = { { k = "a世界e\u{301}\xff", n = 1 } }
+    assert.equal(" k     | n\n-------+---\n a世界 | 1\n e\u{301}\\xff |\n  (11  |\n bytes |\n )     |",
+      shown(rows, { format = "table", cell_max = 5 }))
+    assert.equal("k = a世\n    界b", shown({ k = "a世界b" }, { format = "table", cell_max = 4 }))
+  end)
+
+  it("has bold headings in colour, and no separators in the numbers that identify something", function()
+    assert.equal("\27[1m      n |  port\27[0m\n--------+-------\n 12,345 | 12345",
+      shown({ { n = 12345, port = 12345 } }, { format = "table", colour = true, thousands = true }))
+  end)
+
+  it("has no cell in CSV that a spreadsheet would run or split", function()
+    for text, cell in pairs {
+      ["=1+1"] = "'=1+1", ["@a"] = "'@a", [" \v-a"] = "' \v-a", ["'=a"] = "''=a", ["\ta"] = "\"'\ta\"", ["+"] = "'+",
+      ["-1.5"] = "-1.5", ["+1."] = "+1.", ["-1e3"] = "'-1e3", ["-.5"] = "'-.5", ["'a"] = "'a", ["# a "] = "# a ",
+      ["a;b"] = '"a;b"', ['="a"'] = "\"'=\"\"a\"\"\"", ["\xff\0,"] = '"\xff\0,"',
+      [("a"):rep(16) .. "\r"] = '"' .. ("a"):rep(16) .. '\r"',
+    } do
+      assert.equal("v\n" .. cell, shown({ { v = text } }, { format = "csv" }))
+    end
+    assert.equal('a,b\n-1e+300,"[1,2]"', shown({ { a = -1e300, b = { 1, 2 } } }, { format = "csv" }))
+  end)
+
   it("has all columns, beginning with the columns that its metatable lists", function()
     local rows <const> = setmetatable({ { a = 1, b = 2 }, { c = 3 } }, { columns = { "b" } })
     assert.equal("b,a,c\n2,1,\n,,3", shown(rows, { format = "csv" }))
@@ -126,6 +150,15 @@ describe("a function, or a table that contains itself", function()
     assert.equal("{ 1, nil --[[ (a table inside itself) ]] }", shown(again, { format = "lua" }))
     assert.equal("nil", shown(nil))
     assert.equal("null", shown(json.null, { format = "json" }))
+  end)
+end)
+
+describe("a deeply nested value", function()
+  it("is refused with an error", function()
+    local value = {}
+    for _ = 1, 2000 do value = { value } end
+    assert.error_matches(function() shown(value, { format = "json" }) end, "cannot print more than 2000 nested tables")
+    assert.equal(("["):rep(2000) .. ("]"):rep(2000), shown(value[1], { format = "json" }))
   end)
 end)
 

@@ -88,3 +88,31 @@ describe("the longest time without a response", function()
     assert.is_nil((gap { answered(100) }))
   end)
 end)
+
+describe("text for a terminal", function()
+  it("has an escape for each control character and each byte that is not UTF-8, at any position", function()
+    local named <const> = { [0] = "\\0", [9] = "\\t", [10] = "\\n", [13] = "\\r" }
+    for byte = 0, 255 do
+      local before <const>, after <const> = ("a"):rep(byte % 19), ("~"):rep(9)
+      local shown <const> = byte >= 32 and byte <= 126 and string.char(byte) or named[byte] or ("\\x%02x"):format(byte)
+      assert.equal(before .. shown .. after, texts.terminal(before .. string.char(byte) .. after))
+    end
+    assert.equal("a\n\t\\r\\x1b", texts.terminal("a\n\t\r\27", true))
+    assert.equal("\\xed\\xa0\\x80\\xc0\\xaf\\xe2\\x80", texts.terminal "\xed\xa0\x80\xc0\xaf\xe2\x80")
+  end)
+
+  it("has an escape for each mark that controls a terminal or the direction, but not for its neighbours", function()
+    for _, point in ipairs { 0x80, 0x9f, 0x200e, 0x200f, 0x2028, 0x202e, 0x2066, 0x2069, 0xfeff } do
+      assert.equal(("ä\\u{%x}世"):format(point), texts.terminal("ä" .. utf8.char(point) .. "世"))
+    end
+    local others <const> = utf8.char(0xa0, 0x200d, 0x2010, 0x2027, 0x202f, 0x2065, 0x206a, 0xfefe, 0xff00, 0x1f600)
+    assert.equal(others, texts.terminal(others))
+  end)
+
+  it("keeps the characters of a long text whole", function()
+    for shift = 0, 6 do
+      local start <const> = ("a"):rep(shift)
+      assert.is_true(start .. ("😀\\u{202e}"):rep(2000) == texts.terminal(start .. ("😀\u{202e}"):rep(2000)))
+    end
+  end)
+end)

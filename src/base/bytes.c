@@ -56,13 +56,13 @@ void buffer_append_le(struct buffer *b, uint64_t value, size_t bytes) {
 }
 
 void buffer_append_u64_decimal(struct buffer *b, uint64_t value) {
-  char digits[U64_DECIMAL_CHARS_MAX];
-  size_t at = sizeof digits;
-  do {
-    digits[--at] = (char)('0' + value % 10);
-    value /= 10;
-  } while (value > 0);
-  buffer_append(b, digits + at, sizeof digits - at);
+  size_t len = 1;
+  for (uint64_t power = 10; len < U64_DECIMAL_CHARS_MAX && value >= power; power *= 10)
+    len++;
+  uint8_t *digits = buffer_reserve(b, len);
+  b->len += len;
+  for (; len > 0; value /= 10)
+    digits[--len] = (uint8_t)('0' + value % 10);
 }
 
 void buffer_append_format(struct buffer *b, const char *format, ...) {

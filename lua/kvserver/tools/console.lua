@@ -10,6 +10,7 @@ local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
+local process = require "kvserver.program"
 local terminal = require "kvserver.tools.console.terminal"
 local statement = require "kvserver.base.statement"
 local user_commands = require "kvserver.tools.console.user_commands"
@@ -115,6 +116,7 @@ function M.run(list)
     diagnostics.warn(("kvserver: the node has version %s, but the console has version %s; some commands may fail")
       :format(node.about.version, version))
   end
+  process.preempt_by_timer()
   local to_terminal <const> = is_terminal(STDOUT)
   local session <const> = user_commands.open_session(node, {
     format = given.format, terminal = to_terminal, columns = editline.size(), stderr_terminal = is_terminal(STDERR),

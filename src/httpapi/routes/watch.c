@@ -65,7 +65,9 @@ static void begin_event(struct watch *watch, uint64_t index, struct buffer *out)
     events_begin(out, &index, "change");
   else
     buffer_append_text(out, watch->events == 0 ? "{\"ok\":true,\"events\":[" : ",");
-  buffer_append_format(out, "{\"index\":%" PRIu64 ",\"changes\":[", index);
+  buffer_append_text(out, "{\"index\":");
+  buffer_append_u64_decimal(out, index);
+  buffer_append_text(out, ",\"changes\":[");
   watch->events++;
   watch->api->metrics.watch_events++;
 }
@@ -132,7 +134,10 @@ static bool write_change(struct watch *watch, uint64_t index, const struct chang
   }
   if (is_put && !place->in_previous) {
     if (!write_value(watch, change->value, out)) return false;
-    buffer_append_format(out, ",\"created\":%" PRIu64 ",\"modified\":%" PRIu64, change->created, index);
+    buffer_append_text(out, ",\"created\":");
+    buffer_append_u64_decimal(out, change->created);
+    buffer_append_text(out, ",\"modified\":");
+    buffer_append_u64_decimal(out, index);
   }
   if (watch->params.wants_previous && !write_previous(watch, index, change, out)) return false;
   buffer_append_byte(out, '}');

@@ -1,7 +1,7 @@
-/* The allocator of the Lua state. It is malloc, until a simulation begins: the Lua code of a scenario creates and drops
- * millions of small tables, and malloc would take a tenth of its time. From then on, small blocks come from lists of
- * free blocks, one per size. Their memory never returns to the system, so nodes and tools stay with malloc.
- * All functions run on the loop thread. */
+/* The allocator of the Lua state. It is malloc, until a simulation begins or kvctl prints a list: their Lua code creates
+ * and drops millions of small tables, and malloc would take a tenth of its time. From then on, small blocks come from
+ * lists of free blocks, one per size. Their memory never returns to the system, so nodes and other tools stay with
+ * malloc. All functions run on the loop thread. */
 #ifndef KV_SCRIPT_HEAP_H
 #define KV_SCRIPT_HEAP_H
 

@@ -31,7 +31,7 @@ struct script_vm {
   uint64_t pass;           /* number of the latest pass over the ready tasks */
   int nesting;             /* number of nested waits that run the loop themselves (task.h) */
   uint64_t slice_start_ns; /* CPU time of this thread when the current slice began */
-  bool has_long_slices;    /* see scheduler_use_long_slices */
+  bool has_slice_timer;    /* see scheduler_use_timer */
 
   /* interrupt.c */
   struct script_pending *interrupt_awaited; /* the operation that waits for SIGINT; NULL: SIGINT ends the program */

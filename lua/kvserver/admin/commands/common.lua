@@ -3,8 +3,8 @@
 --     return expect(node:http():put(key, value, merged(SYNC, options))).index
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
+local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
-local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
@@ -102,6 +102,13 @@ function M.read_input(path)
   return content or ""
 end
 
+--- Prepares the process for many pages of records that are printed and dropped. The generational collector would see
+-- each page survive, and answer with a full collection.
+function M.prefer_speed()
+  collectgarbage "incremental"
+  program.prefer_speed()
+end
+
 --- Merges the word PREFIX and the flag --prefix into the option `prefix`.
 -- @tparam table call
 -- @treturn ?string what is wrong
@@ -118,21 +125,17 @@ function M.check_key_or_prefix(call)
 end
 
 --- Describes a change of a watch, such as "put colour = red (was blue)". Control characters are not escaped.
+-- @function change_text
 -- @tparam table change
 -- @treturn string
-function M.change_text(change)
-  return ("%s %s%s%s"):format(change.op, change.key,
-    change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or "",
-    change.previous and " (was " .. change.previous.value .. ")" or "")
-end
+M.change_text = views.change_text
 
 --- Returns the lines of kvctl for changes, in the format of -o. CSV has no header.
 -- @tparam ?string format
--- @tparam {table,...} changes they are modified
+-- @tparam {table,...} changes they are modified. Without -o, a line begins with the `label`, or else the `index`
 -- @tparam {string,...} columns
--- @tparam[opt] function label_of gets a change, and returns the beginning of its line without -o (default: its index)
 -- @treturn string
-function M.change_lines(format, changes, columns, label_of)
+function M.change_lines(format, changes, columns)
   if not changes[1] then return "" end
   if format == "json" then
     for _, change in ipairs(values.has(columns, "previous") and changes or {}) do
@@ -143,12 +146,7 @@ function M.change_lines(format, changes, columns, label_of)
     for _, change in ipairs(changes) do change.previous = change.previous and change.previous.value end
     return views.csv_rows(changes, columns)
   end
-  local lines <const> = {}
-  for i, change in ipairs(changes) do
-    change.key = spelling.to_word(change.key)
-    lines[i] = texts.terminal((label_of and label_of(change) or change.index) .. " " .. M.change_text(change))
-  end
-  return table.concat(lines, "\n") .. "\n"
+  return views.change_lines(changes)
 end
 
 return M

@@ -82,14 +82,16 @@ end
 
 local function print_changes(shell, call)
   local layout <const> = call.options.from and OF_LOG or OF_NODE
+  common.prefer_speed()
   if shell.format == "csv" then shell:print(table.concat(layout.columns, ",")) end
   list(shell.node, call.values[1], call.options, function(page, is_late)
-    local function label_with_time(change)
-      if not change.time then return change.index end
-      return ("%d %s%s %s"):format(change.index, is_late and change.not_before .. ".." or "", change.time,
-        change.token or "-")
+    for _, change in ipairs(page) do
+      if change.time and shell.format ~= "json" then
+        change.label = ("%d %s%s %s"):format(change.index, is_late and change.not_before .. ".." or "", change.time,
+          change.token or "-")
+      end
     end
-    shell:write(common.change_lines(shell.format, page, layout.columns, call.options.from and label_with_time))
+    shell:write(common.change_lines(shell.format, page, layout.columns))
   end)
 end
 

@@ -47,9 +47,9 @@ Session.__index = Session
 --- Writes to standard output or standard error. Ends the program if the write fails. If the reader has closed the pipe,
 -- the program ends without a message.
 -- @param file io.stdout or io.stderr
--- @tparam string text
-function M.write(file, text)
-  local ok, why, code = file:write(text)
+-- @tparam string ... the pieces of the text
+function M.write(file, ...)
+  local ok, why, code = file:write(...)
   if ok then ok, why, code = file:flush() end
   if ok then return end
   if code == EPIPE then os.exit(EXIT.BROKEN_PIPE) end
@@ -62,9 +62,9 @@ local function is_stdout_taken(self)
   return self.has_file_on_stdout and not self.prompting
 end
 
-local function write_output(self, text)
+local function write_output(self, ...)
   self.has_used_stdout = true
-  M.write(is_stdout_taken(self) and io.stderr or io.stdout, text)
+  M.write(is_stdout_taken(self) and io.stderr or io.stdout, ...)
 end
 
 --- Implements the function `print` that statements call.
@@ -83,7 +83,7 @@ function Session:show(value)
   self.paging = true
   local is_shown <const> = self.page and self.page(text .. "\n")
   self.paging = false
-  if not is_shown then write_output(self, text .. "\n") end
+  if not is_shown then write_output(self, text, "\n") end
   if left_out > 0 then self:complain { message = ("(%d more items were left out)"):format(left_out) } end
 end
 

@@ -167,6 +167,7 @@ local function run(shell, call)
     shell = shell, command = call.command, settle_ms = given.settle and texts.ms(given.settle), burst = {}, added = 0,
     columns = what.previous and WITH_PREVIOUS or COLUMNS, unprinted = {},
   }, Output)
+  common.prefer_speed()
   local first_page <const> = given.now and read_page(http, what)
   if first_page then what.after = first_page.index end
   targets.all(http) -- the watch copies the addresses

@@ -45,8 +45,12 @@ static void repeat(struct buffer *out, uint8_t byte, size_t count) {
 }
 
 static size_t width_of(struct bytes text) {
+  static bool has_locale; /* a node also loads this module, and must keep its locale */
   const size_t ascii = printable_ascii_bytes(text);
-  return ascii == text.len ? ascii : ascii + line_editor_width(bytes_make(text.data + ascii, text.len - ascii));
+  if (ascii == text.len) return ascii;
+  if (!has_locale) line_editor_use_utf8();
+  has_locale = true;
+  return ascii + line_editor_width(bytes_make(text.data + ascii, text.len - ascii));
 }
 
 struct line {
@@ -258,6 +262,5 @@ static int write_fields(lua_State *L) {
 
 void lua_views_add_table(lua_State *L) {
   static const luaL_Reg functions[] = {{"grid", write_grid}, {"fields", write_fields}, {NULL, NULL}};
-  line_editor_use_utf8();
   luaL_setfuncs(L, functions, 0);
 }

@@ -2,7 +2,8 @@
  * scenario writes JSON for each request.
  *
  *   json_encode(value, array, arrays)   -> the text. An empty table is written as [] if it has the metatable `array`,
- *                                          or is in the set `arrays` */
+ *                                          or is in the set `arrays`
+ *   json_restore_bytes(value)           -> the same value, in which each field NAME_base64 has become NAME */
 #include <lauxlib.h>
 #include <math.h>
 #include <stdio.h>
@@ -198,7 +199,59 @@ static int encode(lua_State *L) {
   return 1;
 }
 
+static const char base64_suffix[] = "_base64";
+
+/* Returns NAME if the key at `index` is NAME_base64. Otherwise `data` is NULL. */
+static struct bytes restored_name(lua_State *L, int index) {
+  const struct bytes suffix = bytes_of(base64_suffix);
+  if (lua_type(L, index) != LUA_TSTRING) return bytes_make(NULL, 0);
+  struct bytes rest = lua_check_bytes(L, index), name;
+  if (rest.len < suffix.len || !bytes_take(&rest, rest.len - suffix.len, &name)) return bytes_make(NULL, 0);
+  return bytes_equal(rest, suffix) ? name : bytes_make(NULL, 0);
+}
+
+/* Restores the table at the top of the stack. A field with invalid base64 is removed. */
+static void restore_table(lua_State *L, struct buffer *scratch, int depth) {
+  if (depth > DEPTH_MAX) REFUSE(L, "json: expected at most %d nested tables", DEPTH_MAX);
+  luaL_checkstack(L, LUA_MINSTACK, "json: too many nested tables");
+  const int table = lua_gettop(L);
+  for (lua_pushnil(L); lua_next(L, table) != 0;) { /* leaves the encoded names on the stack */
+    const bool is_table = lua_istable(L, -1);
+    if (is_table) restore_table(L, scratch, depth + 1);
+    lua_pop(L, 1);
+    if (is_table || restored_name(L, -1).data == NULL) continue;
+    luaL_checkstack(L, LUA_MINSTACK, "json: too many fields");
+    lua_pushvalue(L, -1);
+  }
+  while (lua_gettop(L) > table) {
+    lua_push_bytes(L, restored_name(L, -1));
+    lua_pushvalue(L, -2);
+    lua_rawget(L, table);
+    buffer_clear(scratch);
+    if (base64_decode(lua_check_bytes(L, -1), scratch) == STATUS_OK)
+      lua_buffer_push_string(L, scratch);
+    else
+      lua_pushnil(L);
+    lua_replace(L, -2);
+    lua_settable(L, table);
+    lua_pushnil(L);
+    lua_rawset(L, table);
+  }
+}
+
+/* The upvalue is a buffer. Its content is not needed across a call that can run a finalizer. */
+static int restore_bytes(lua_State *L) {
+  struct buffer *scratch = lua_touserdata(L, lua_upvalueindex(1));
+  lua_settop(L, 1);
+  if (lua_istable(L, 1)) restore_table(L, scratch, 0);
+  buffer_shrink(scratch, KEPT_BYTES);
+  return 1;
+}
+
 void lua_types_add_json(lua_State *L) {
+  lua_buffer_push(L);
+  lua_pushcclosure(L, restore_bytes, 1);
+  lua_setfield(L, -2, "json_restore_bytes");
   static const luaL_Reg functions[] = {{"json_encode", encode}, {NULL, NULL}};
   lua_pushnil(L);
   luaL_setfuncs(L, functions, 1);
