@@ -13,17 +13,23 @@ export { ClientError as Error };
 export class Entry {
     /**
      * @param {string} key
-     * @param {{value?: string, value_base64?: string, modified?: number}} fields
+     * @param {{value?: string, value_base64?: string, modified?: number, lease?: number, expires_in_ms?: number}} fields
      * @param {number} index
+     * @param {string} [cluster]
      */
     constructor(key: string, fields: {
         value?: string;
         value_base64?: string;
         modified?: number;
-    }, index: number);
+        lease?: number;
+        expires_in_ms?: number;
+    }, index: number, cluster?: string);
     /** @readonly */
     readonly key: string;
-    /** The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8. @readonly */
+    /**
+     * The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8.
+     * @readonly @type {string | null}
+     */
     readonly value: string | null;
     /** The value as bytes, in a Buffer, or null if the key is missing. @readonly @type {Uint8Array | null} */
     readonly data: Uint8Array | null;
@@ -33,6 +39,7 @@ export class Entry {
     readonly index: number;
     /** The milliseconds that the key had left when it was fetched, or null if it does not expire. */
     get expires_in_ms(): number | null;
+    #private;
 }
 /** A lock from Client.lock. As a condition, it requires that the lock is still held. */
 export class Lock {
@@ -130,7 +137,7 @@ export class Client {
      * code "compacted".
      * @param {string} prefix
      * @param {Abortable & {snapshot?: boolean}} [options] with `snapshot: false`, each page is read when the caller
-     *   reaches it, and shows the state of that moment
+     *   reaches it, and shows the state of that moment. Each page is twice as long as the one before, up to 10,000 entries
      * @returns {AsyncGenerator<Entry, void, void>}
      */
     scan(prefix: string, options?: Abortable & {

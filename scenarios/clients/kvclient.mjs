@@ -49,6 +49,7 @@ const IDLE_MAX = 60; // a node closes a connection that has been idle for this l
 const PROBE_TIME = 1; // the connect timeout for the other addresses of a name, and the pause between their probes
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
+const FIRST_PAGE_KEYS = 100; // few, because many callers of a scan need only the first entries
 const PAGE_KEYS_MAX = 10000; // the most that a node lists in one response
 const SCAN_MEMORY_BYTES = 8 * 2 ** 20; // the pages of a scan beyond this size wait in a temporary file
 const ENTRIES_PER_TURN = 100; // a scan then lets the event loop run, so that locks are renewed and signals can abort
@@ -102,43 +103,70 @@ class ClientError extends Error {
 }
 export { ClientError as Error };
 
-/** @type {WeakMap<Entry | Lock, string>} the cluster in which each entry and lock is valid */
-const origins = new WeakMap();
-/** @type {WeakMap<Entry, {id: number, expiresInMs?: number}>} the lease of each entry whose key expires */
-const leases = new WeakMap();
-/** An option of a call: a successful response is not decoded, and the result has it in `text`. */
-const KEEPS_TEXT = Symbol("keepsText");
+/** @type {WeakMap<Lock, string>} the cluster in which each lock is valid */
+const lockOrigins = new WeakMap();
+/** @type {(condition: Entry | Lock | Condition) => string | undefined} the cluster in which a condition is valid */
+let originOf;
+/** @type {(entry: Entry) => number | undefined} the lease of an entry whose key expires */
+let leaseOf;
+/** An option of a call: a successful response is not decoded, and the result has it in `data`. */
+const KEEPS_BYTES = Symbol("keepsBytes");
+/** The property `value` of an entry whose value is not UTF-8. */
+const BINARY_VALUE = {
+  /** @this {Entry} */
+  get() {
+    throw new TypeError(`${this.key}: expected a text, but the value is not UTF-8; use data`);
+  },
+  configurable: true,
+};
 
 /** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
 export class Entry {
+  #cluster;
+  #lease;
+  #expiresInMs;
+
+  static { // a WeakMap would also hide these fields from other modules, but would double the time of a scan
+    originOf = condition => #cluster in condition ? condition.#cluster : lockOrigins.get(Object(condition));
+    leaseOf = entry => entry.#lease;
+  }
+
   /**
    * @param {string} key
-   * @param {{value?: string, value_base64?: string, modified?: number}} fields
+   * @param {{value?: string, value_base64?: string, modified?: number, lease?: number, expires_in_ms?: number}} fields
    * @param {number} index
+   * @param {string} [cluster]
    */
-  constructor(key, fields, index) {
+  constructor(key, fields, index, cluster) {
+    this.#cluster = cluster;
+    this.#lease = fields.lease;
+    this.#expiresInMs = fields.expires_in_ms;
     /** @readonly */
     this.key = key;
-    /** The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8. @readonly */
-    this.value = fields.value ?? null;
+    let data;
+    if (fields.value_base64 === undefined) {
+      /**
+       * The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8.
+       * @readonly @type {string | null}
+       */
+      this.value = fields.value ?? null;
+      data = this.value === null ? null : Buffer.from(this.value);
+    } else {
+      Object.defineProperty(this, "value", BINARY_VALUE);
+      data = Buffer.from(fields.value_base64, "base64");
+    }
     /** The value as bytes, in a Buffer, or null if the key is missing. @readonly @type {Uint8Array | null} */
-    this.data = this.value === null ? null : Buffer.from(this.value);
+    this.data = data;
     /** The version of the key, or 0 if it is missing. @readonly */
     this.modified = fields.modified ?? 0;
     /** @readonly */
     this.index = index;
-    if (fields.value_base64 !== undefined) {
-      this.data = Buffer.from(fields.value_base64, "base64");
-      const get = () => { throw new TypeError(`${key}: expected a text, but the value is not UTF-8; use data`); };
-      Object.defineProperty(this, "value", { get, enumerable: false });
-    }
   }
 
   /** The milliseconds that the key had left when it was fetched, or null if it does not expire. */
   get expires_in_ms() {
-    const lease = leases.get(this);
-    if (!lease) return null;
-    if (lease.expiresInMs !== undefined) return lease.expiresInMs;
+    if (!this.#lease) return null;
+    if (this.#expiresInMs !== undefined) return this.#expiresInMs;
     throw new ClientError(`${this.key} expires, but the node has not said when; upgrade the nodes, or read the key ` +
       "with scan(prefix, { snapshot: false })", "expiry_unknown");
   }
@@ -238,7 +266,7 @@ export class Client {
     for (let pause = 0.005; ; pause = Math.min(2 * pause, 0.5)) {
       const entry = await this.get(key, options);
       const value = await change(entry.value);
-      const lease = leases.has(entry) ? { lease: leases.get(entry)?.id } : {};
+      const lease = leaseOf(entry) ? { lease: leaseOf(entry) } : {};
       if (await this.txn([entry], [{ put: key, value, ...lease }], options)) return value;
       await sleep(Math.random() * pause, options.signal);
     }
@@ -281,7 +309,7 @@ export class Client {
     if (conditions.length === 0 && writes.length === 0) return true;
     const body = new Transaction(Array.from(conditions, conditionOf), Array.from(writes, writeOf));
     for (const [i, condition] of conditions.entries()) {
-      const origin = origins.get(condition), { key } = body.if[i];
+      const origin = originOf(condition), { key } = body.if[i];
       // If another client has made the condition, this one may still have to learn its cluster.
       if (origin && !this.#transport.cluster) await this.get(key, options);
       if (origin && origin !== this.#transport.cluster) {
@@ -304,7 +332,7 @@ export class Client {
    * code "compacted".
    * @param {string} prefix
    * @param {Abortable & {snapshot?: boolean}} [options] with `snapshot: false`, each page is read when the caller
-   *   reaches it, and shows the state of that moment
+   *   reaches it, and shows the state of that moment. Each page is twice as long as the one before, up to 10,000 entries
    * @returns {AsyncGenerator<Entry, void, void>}
    */
   async* scan(prefix, options = {}) {
@@ -368,7 +396,7 @@ export class Client {
     checkOptions(options, ["ttl", "signal"]);
     const holder = await this.#acquire(name, { ttl: 30, ...options });
     const lock = new Lock(name, holder.token, margin => holder.isHeld(margin));
-    origins.set(lock, this.#transport.cluster);
+    lockOrigins.set(lock, this.#transport.cluster);
     let result, loss;
     try {
       options?.signal?.throwIfAborted();
@@ -412,18 +440,19 @@ export class Client {
 
   /** Yields the pages of a scan. @param {string} prefix @param {boolean} snapshot @param {AbortSignal} [signal] */
   async* #pages(prefix, snapshot, signal) {
-    let after, index;
+    let after, index, limit = FIRST_PAGE_KEYS;
     do {
-      const page = await this.#transport.call("GET", "/kv", null, { prefix, after, signal });
+      const page = await this.#transport.call("GET", "/kv", null, { prefix, after, limit, signal });
+      limit = Math.min(2 * limit, PAGE_KEYS_MAX);
       [after, index] = /** @type {[string, number]} */ ([page.next, page.raft_index]);
       yield page;
     } while (after && !snapshot);
     const spool = new Spool();
     try {
       while (after) {
-        const json = await this.#pastPage(prefix, after, index, signal);
-        spool.add(json);
-        after = String(JSON.parse("{" + json.slice(json.lastIndexOf('"next":'))).next); // it follows the entries
+        const data = await this.#pastPage(prefix, after, index, signal);
+        spool.add(data);
+        after = String(JSON.parse("{" + data.subarray(data.lastIndexOf('"next":'))).next); // it follows the entries
       }
       for (const json of spool) yield { ...JSON.parse(json), raft_index: index };
     } finally {
@@ -432,16 +461,16 @@ export class Client {
   }
 
   /**
-   * Returns the JSON text of a page of the state at the index `at`.
+   * Returns the JSON of a page of the state at the index `at`.
    * @param {string} prefix @param {string} after @param {number} at @param {AbortSignal} [signal]
-   * @returns {Promise<string>}
+   * @returns {Promise<Buffer>}
    */
   async #pastPage(prefix, after, at, signal) {
-    const options = { prefix, after, limit: PAGE_KEYS_MAX, at, remaining: true, signal, [KEEPS_TEXT]: true };
+    const options = { prefix, after, limit: PAGE_KEYS_MAX, at, remaining: true, signal, [KEEPS_BYTES]: true };
     let reply;
     for (let i = 0; i < this.#transport.nodes.length; i++) { // after "compacted", the transport prefers another node
       reply = await this.#transport.call("GET", "/kv", null, options);
-      if (reply.ok) return reply.text;
+      if (reply.ok) return reply.data;
     }
     throw new ClientError(`the scan of "${prefix}" cannot continue in the state of its first page ` +
       `(${reply.err_msg}); collect the entries before you work on them, raise the nodes' --watch-history-bytes, ` +
@@ -452,10 +481,7 @@ export class Client {
    * @param {string} key @param {{value?: string, lease?: number, expires_in_ms?: number}} fields @param {number} index
    */
   #entry(key, fields, index) {
-    const entry = new Entry(key, fields, index);
-    origins.set(entry, this.#transport.cluster);
-    if (fields.lease) leases.set(entry, { id: fields.lease, expiresInMs: fields.expires_in_ms });
-    return entry;
+    return new Entry(key, fields, index, this.#transport.cluster);
   }
 
   /** @param {string} name @param {Abortable & {ttl: number}} options */
@@ -464,7 +490,7 @@ export class Client {
     for (let pause = 0, hasWarned = false; ;) {
       for await (const entry of this.watch(name, { signal })) {
         if (!entry.data) break;
-        if (leases.has(entry) || hasWarned) continue;
+        if (leaseOf(entry) || hasWarned) continue;
         console.warn(`the key of the lock ${name} never expires; waiting until somebody deletes it`);
         hasWarned = true;
       }
@@ -607,9 +633,8 @@ class Spool {
   #fileSize = 0;
   #file = -1;
 
-  /** @param {string} json */
-  add(json) {
-    const data = Buffer.from(json);
+  /** @param {Buffer} data */
+  add(data) {
     this.#size += data.length;
     if (this.#size <= SCAN_MEMORY_BYTES) {
       this.#pages.push(data);
@@ -978,7 +1003,7 @@ class Call {
     this.deadline = 0;
     this.signal = signal ?? undefined;
     this.writtenKey = writtenKey(this.method, path, body, query);
-    this.keepsText = KEEPS_TEXT in parameters;
+    this.keepsBytes = KEEPS_BYTES in parameters;
     this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
     /** @type {Route | undefined} where the last attempt of this client id was answered */
     this.answeredBy = undefined;
@@ -1521,9 +1546,12 @@ class Transport {
             request.destroy(); // the agent must not offer this connection again
             return;
           }
-          response.setEncoding("utf8").on("data", chunk => attempt.text += chunk).on("error", reject);
-          const { socket } = response;
+          const { socket } = response, chunks = /** @type {Buffer[]} */ ([]);
+          response.on("data", chunk => chunks.push(chunk)).on("error", reject);
           response.on("end", () => {
+            const isJson = response.headers["content-type"] === "application/json", received = Buffer.concat(chunks);
+            if (call.keepsBytes && isJson && response.statusCode === 200) attempt.body = { data: received };
+            else attempt.text = String(received);
             if (route.isOnDetour() && response.statusCode === 403 && attempt.text.includes('"foreign_site"')) {
               route.hasMetStranger = true; // this member does not accept the name
               socket.destroy();
@@ -1569,9 +1597,7 @@ class Transport {
       clearTimeout(dialTimer);
       signal?.removeEventListener("abort", abort);
     }
-    if (attempt.text && attempt.headers["content-type"] === "application/json") {
-      attempt.body = call.keepsText && attempt.status === 200 ? { text: attempt.text } : JSON.parse(attempt.text);
-    }
+    if (attempt.text && attempt.headers["content-type"] === "application/json") attempt.body = JSON.parse(attempt.text);
     attempt.isRefused = Boolean(attempt.body?.err_code) && ![500, 504].includes(attempt.status);
     return attempt;
   }

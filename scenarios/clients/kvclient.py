@@ -32,7 +32,6 @@ import ssl
 import tempfile
 import threading
 import time
-import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -59,6 +58,7 @@ _RECHECK_AFTER = 10  # how long an address that has not accepted a connection is
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
+_FIRST_PAGE_KEYS = 100  # few, because many callers of a scan need only the first entries
 _PAGE_KEYS_MAX = 10000  # the most that a node lists in one response
 _SCAN_MEMORY_BYTES = 8 * 2**20  # the pages of a scan beyond this size wait in a temporary file
 _PARTIAL_CHAIN = 0x80000  # ssl.VERIFY_X509_PARTIAL_CHAIN, which Python 3.9 lacks
@@ -98,7 +98,7 @@ class _Timeout(Error, TimeoutError):
     pass
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Entry:
     """A key as it was at the log index `index`. As a condition, it requires that the key still has this version.
 
@@ -113,6 +113,17 @@ class Entry:
     _lease: int = field(default=0, repr=False)
     _cluster: str = field(default="", repr=False)
     _expires_in_ms: Optional[int] = field(default=None, repr=False, compare=False)
+
+    def __init__(self, key: str, data: Optional[bytes], modified: int, index: int, _lease: int = 0, _cluster: str = "",
+                 _expires_in_ms: Optional[int] = None) -> None:
+        own = self.__dict__  # the generated method of a frozen class would take half of the time of a scan
+        own["key"] = key
+        own["data"] = data
+        own["modified"] = modified
+        own["index"] = index
+        own["_lease"] = _lease
+        own["_cluster"] = _cluster
+        own["_expires_in_ms"] = _expires_in_ms
 
     @property
     def expires_in_ms(self) -> Optional[int]:
@@ -245,26 +256,25 @@ class Client:
         temporary file if it is large. If no node has the first page's state in its history by then, this raises Error
         with the code "compacted".
 
-        With snapshot=False, each page is read when the caller reaches it, and shows the state of that moment.
+        With snapshot=False, each page is read when the caller reaches it, and shows the state of that moment. Each
+        page is twice as long as the one before, up to 10,000 entries.
         """
         if not isinstance(snapshot, bool):
             raise _wrong_type("snapshot", "True or False", snapshot)
-        after = None
+        after, limit = None, _FIRST_PAGE_KEYS
         while after != "":
-            page = self._call("GET", "/kv", prefix=_text("prefix", prefix), after=after)
-            index, after = page["raft_index"], page["next"]
-            for fields in page["entries"]:
-                yield self._entry(fields["key"], fields, index)
+            page = self._call("GET", "/kv", prefix=_text("prefix", prefix), after=after, limit=limit)
+            index, after, limit = page["raft_index"], page["next"], min(2 * limit, _PAGE_KEYS_MAX)
+            yield from self._entries(page["entries"], index)
             if snapshot:
                 break
         with contextlib.closing(_Spool()) as spool:
             while after:
-                text = self._past_page(prefix, after, index)
-                spool.add(text)
-                after = json.loads("{" + text[text.rindex('"next":'):])["next"]  # it follows the entries
+                data = self._past_page(prefix, after, index)
+                spool.add(data)
+                after = json.loads(b"{" + data[data.rindex(b'"next":'):])["next"]  # it follows the entries
             while spool.pages:
-                for fields in json.loads(spool.take())["entries"]:
-                    yield self._entry(fields["key"], fields, index)
+                yield from self._entries(json.loads(spool.take())["entries"], index)
 
     def watch(self, key: str, heartbeat: bool = False) -> Generator[Entry, None, None]:
         """Yields a key's current entry, and then the latest one after each change, including a deletion.
@@ -318,26 +328,31 @@ class Client:
         retry_for = self._retry_for if retry_for is None else retry_for
         return self._transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))
 
-    def _past_page(self, prefix: str, after: str, index: int) -> str:
-        """Returns the JSON text of a page of the state at `index`."""
+    def _past_page(self, prefix: str, after: str, index: int) -> bytes:
+        """Returns the JSON of a page of the state at `index`."""
         query = {"prefix": prefix, "after": after, "limit": _PAGE_KEYS_MAX, "at": index, "remaining": True}
         for _ in self._settings.nodes:  # after "compacted", the transport prefers another node
             request = _encode_request("GET", "/kv", None, {}, query, self._timeout, self._retry_for)
-            reply = self._transport.call(replace(request, keeps_text=True))
+            reply = self._transport.call(replace(request, keeps_bytes=True))
             if reply["ok"]:
-                return str(reply["text"])
+                return bytes(reply["data"])
         raise Error(f"the scan of {prefix!r} cannot continue in the state of its first page ({reply['err_msg']}); call "
                     "list() on the scan before you work on its entries, raise the nodes' --watch-history-bytes, or "
                     "pass snapshot=False", reply["err_code"])
 
     def _entry(self, key: str, fields: _Json, index: int) -> Entry:
-        data = None
-        if fields.get("value") is not None:
-            data = fields["value"].encode()
-        elif "value_base64" in fields:
-            data = base64.b64decode(fields["value_base64"])
-        return Entry(key, data, fields.get("modified", 0), index, fields.get("lease", 0), self._settings.cluster,
-                     fields.get("expires_in_ms"))
+        return next(self._entries([{**fields, "key": key}], index))
+
+    def _entries(self, listed: list[_Json], index: int) -> Iterator[Entry]:
+        cluster = self._settings.cluster
+        for fields in listed:
+            data = fields.get("value")
+            if data is not None:
+                data = data.encode()
+            elif "value_base64" in fields:
+                data = base64.b64decode(fields["value_base64"])
+            yield Entry(fields["key"], data, fields.get("modified", 0), index, fields.get("lease", 0), cluster,
+                        fields.get("expires_in_ms"))
 
     def _condition(self, condition: Union[Entry, "Lock", Mapping[str, Any]]) -> _Json:
         if isinstance(condition, Entry):
@@ -529,8 +544,7 @@ class _Spool:
         self._size = 0
         self._file: Optional[IO[bytes]] = None
 
-    def add(self, text: str) -> None:
-        data = text.encode()
+    def add(self, data: bytes) -> None:
         self._size += len(data)
         if self._size <= _SCAN_MEMORY_BYTES:
             self.pages.append(data)
@@ -709,7 +723,7 @@ class _Request:
     deadline: float
     written_key: Optional[str]  # None unless the request writes keys
     open_attempts: int = 0  # the attempts that the cluster may have applied, or may yet apply
-    keeps_text: bool = False  # a successful response is not decoded; the result has it in "text"
+    keeps_bytes: bool = False  # a successful response is not decoded; the result has it in "data"
 
     @property
     def target(self) -> str:
@@ -840,7 +854,7 @@ class _Session:
         self.node = ""
         self.used_at = 0.0
         self.process = _process()
-        self.id = uuid.uuid4().hex
+        self.id = os.urandom(16).hex()
         self.seq = 0
         self.abandoned_seq = 0  # of the last write that ended without a known outcome
 
@@ -1302,7 +1316,7 @@ class _Transport:
                 timeout += request.wait
                 connection.sock.settimeout(timeout)
             response = early_response or connection.getresponse()
-            text = response.read().decode(errors="replace")
+            data = response.read()
             if early_response:
                 session.disconnect()
         except (OSError, http.client.HTTPException) as error:
@@ -1321,14 +1335,16 @@ class _Transport:
             problem = f"the server at {session.dialer.address} does not belong to the cluster"
             session.dialer.end_detours()
             return _Response(0, problem)
+        is_json = data and response.headers["Content-Type"] == "application/json"
+        is_kept = is_json and request.keeps_bytes and response.status == 200
+        text = "" if is_kept else data.decode(errors="replace")
         if session.dialer.is_detour and response.status == 403 and '"foreign_site"' in text:
             session.dialer.end_detours()  # this member does not accept the name
             return _Response(0, text, is_refused=True)
         session.node, session.used_at = node, _now()
-        is_json = text and response.headers["Content-Type"] == "application/json"
         body: _Json = {}
         if is_json:
-            body = {"text": text} if request.keeps_text and response.status == 200 else json.loads(text)
+            body = {"data": data} if is_kept else json.loads(text)
         is_refused = "err_code" in body and response.status not in (500, 504)
         return _Response(response.status, text, body, response.headers, is_refused=is_refused)
 

@@ -943,6 +943,23 @@ return {
     await fails("snapshot", () => list(client.scan("s/", { snapshot: null })));
   ]=] },
 
+  { "doubles the pages of a scan without a snapshot, and reads none ahead", python = [=[
+    keys = [f"s/{i:03}" for i in range(700)]
+    assert client.request("POST", "/kv/mput", {"entries": [{"key": key, "value": ""} for key in keys]})["ok"]
+    scan = Client(RELAY).scan("s/", snapshot=False)
+    entries = [next(scan) for _ in range(100)]
+    assert client.put("s/100", "new")
+    entries += scan
+    assert ([entry.key for entry in entries], entries[100].value, ask("count_requests")) == (keys, "new", "3")
+  ]=], javascript = [=[
+    const keys = await together(700, i => `s/${100 + i}`), entries = [];
+    assert((await client.request("POST", "/kv/mput", { entries: keys.map(key => ({ key, value: "" })) })).ok);
+    for await (const entry of new Client(RELAY).scan("s/", { snapshot: false })) {
+      if (entries.push(entry) === 100) assert(await client.put("s/200", "new"));
+    }
+    same([entries.map(entry => entry.key), entries[100].value, await ask("count_requests")], [keys, "new", "3"]);
+  ]=] },
+
   { "needs a temporary file only for a large scan, and leaves none behind", python = [=[
     import tempfile
     for i in range(200): assert client.put(f"s/{i:03}", "x" * 100000)
