@@ -159,31 +159,32 @@ static struct bytes string_field(lua_State *L, const char *name, const char *oth
   return view;
 }
 
-static void append_header_text(lua_State *L, struct buffer *lines, int index) {
+static void push_header_text(lua_State *L, int index) {
   if (lua_type(L, index) != LUA_TSTRING && !lua_isinteger(L, index)) luaL_error(L, "headers: expected strings");
   lua_pushvalue(L, index); /* lua_tolstring can convert in place, but lua_next needs the original key */
   size_t len;
   const char *text = lua_tolstring(L, -1, &len);
   if (strcspn(text, "\r\n") != len) luaL_error(L, "headers: names and values must not contain CR, LF or NUL");
-  buffer_append(lines, text, len);
-  lua_pop(L, 1);
 }
 
+/* Leaves the lines on the stack as a string, because a buffer would need a finalizer per request. */
 static struct bytes header_lines(lua_State *L) {
   if (lua_getfield(L, 2, "headers") == LUA_TNIL) return bytes_make(NULL, 0);
   if (!lua_istable(L, -1)) luaL_error(L, "headers: expected a table of name = value");
-  int headers = lua_gettop(L);
-  struct buffer *lines = lua_buffer_push(L);
+  const int headers = lua_gettop(L), lines = headers + 1, name = lines + 1, value = name + 1;
+  lua_pushliteral(L, "");
   lua_pushnil(L);
   while (lua_next(L, headers) != 0) {
-    int value = lua_gettop(L);
-    append_header_text(L, lines, value - 1);
-    buffer_append_text(lines, ": ");
-    append_header_text(L, lines, value);
-    buffer_append_text(lines, "\r\n");
+    lua_pushvalue(L, lines);
+    push_header_text(L, name);
+    lua_pushliteral(L, ": ");
+    push_header_text(L, value);
+    lua_pushliteral(L, "\r\n");
+    lua_concat(L, lua_gettop(L) - value);
+    lua_replace(L, lines);
     lua_pop(L, 1);
   }
-  return buffer_view(lines);
+  return lua_check_bytes(L, lines);
 }
 
 void lua_http_read_request(lua_State *L, struct lua_http_request *request) {
