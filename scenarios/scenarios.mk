@@ -26,7 +26,7 @@ BENCH_PROGRAM ?= $(BUILD)/kvserver
 # A Debian 13 with etcd 3.5 and its Go client. It is created and used only if the installed versions are older.
 BENCH_ROOT ?= build/bench-debian
 BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client iproute2 debootstrap strace \
-                 $(GO_CLIENT_PACKAGES) $(UI_PACKAGES)
+                 etcd-client python3 $(if $(shell command -v node),,nodejs) $(GO_CLIENT_PACKAGES) $(UI_PACKAGES)
 
 deps-bench: deps
 	@$(call install,$(BENCH_PACKAGES),spec/clients/without_services.sh)

@@ -163,12 +163,17 @@ func keepalive() result {
 	return rate(len(leases), func(w, _ int) error { _, err := c.KeepAliveOnce(ctx, leases[w]); return err })
 }
 
-// besideLeases keeps 10,000 leases of 10 s alive in 100 streams, and returns the p99 of one caller's Puts meanwhile.
-func besideLeases() result {
-	const holders, leasesEach, ttl = 100, 100, 10
-	writer := connect(all...)
+const leaseTTL = 10 // seconds
+
+// keptLeases are 10,000 leases that the client keeps alive in 100 streams. It renews each after a third of its TTL.
+type keptLeases struct {
+	renewed, lost atomic.Int64
+}
+
+func keepLeases() *keptLeases {
+	const holders, leasesEach = 100, 100
 	var group sync.WaitGroup
-	var lost atomic.Int64
+	leases := &keptLeases{}
 	for h := 0; h < holders; h++ {
 		holder := connect(all[h%len(all)])
 		group.Add(1)
@@ -177,22 +182,45 @@ func besideLeases() result {
 			for i := 0; i < leasesEach; i++ {
 				go func(renewals <-chan *v3.LeaseKeepAliveResponse) {
 					for range renewals {
+						leases.renewed.Add(1)
 					}
-					lost.Add(1)
-				}(must(holder.KeepAlive(ctx, must(holder.Grant(ctx, ttl)).ID)))
+					leases.lost.Add(1)
+				}(must(holder.KeepAlive(ctx, must(holder.Grant(ctx, leaseTTL)).ID)))
 			}
 		}()
 	}
 	group.Wait()
+	return leases
+}
+
+func (leases *keptLeases) checkNoneLost() {
+	if lost := leases.lost.Load(); lost > 0 {
+		log.Fatalf("%d leases were lost", lost)
+	}
+}
+
+// ordinaryRenewals returns the rate and the cost of the renewals of kept leases, on a cluster that does nothing else.
+func ordinaryRenewals() result {
+	leases := keepLeases()
+	time.Sleep(time.Second) // the client sends the first renewal of a lease at once
+	before, cpu, start := leases.renewed.Load(), serverMicros(), time.Now()
+	time.Sleep((leaseTTL + 1) * time.Second)
+	renewed := float64(leases.renewed.Load() - before)
+	got := result{renewed / time.Since(start).Seconds(), (serverMicros() - cpu) / renewed}
+	leases.checkNoneLost()
+	return got
+}
+
+// besideLeases returns the p99 of one caller's Puts while leases are kept alive.
+func besideLeases() result {
+	writer, leases := connect(all...), keepLeases()
 	var times []float64
-	for begun := time.Now(); time.Since(begun) < (ttl+1)*time.Second; {
+	for begun := time.Now(); time.Since(begun) < (leaseTTL+1)*time.Second; {
 		start := time.Now()
 		must(writer.Put(ctx, root+"beside", value))
 		times = append(times, time.Since(start).Seconds()*1000)
 	}
-	if lost.Load() > 0 {
-		log.Fatalf("%d leases were lost", lost.Load())
-	}
+	leases.checkNoneLost()
 	sort.Float64s(times)
 	return result{figure: times[len(times)*99/100]}
 }
@@ -274,6 +302,7 @@ var workloads = map[string]func() result{
 	"pages_50000":         pages,
 	"put_100kB":           func() result { return put(16, strings.Repeat(value, 400), all...) },
 	"beside_leases":       besideLeases,
+	"ordinary_renewals":   ordinaryRenewals,
 	"sigkill":             func() result { return failover(syscall.SIGKILL) },
 	"sigstop":             func() result { return failover(syscall.SIGSTOP) },
 }

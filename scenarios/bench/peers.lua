@@ -58,7 +58,10 @@ function M.sync()
   M.execute("sync", "-f", root)
 end
 
-local function note_version(name, ...)
+--- Adds the version of a program to `versions`, once in a run.
+-- @tparam string name
+-- @param ... the command that prints the version
+function M.note_version(name, ...)
   if M.versions[name] then return end
   local ended <const> = process.run { args = { ... } }
   M.versions[name] = (ended.stdout .. ended.stderr):match "%d+%.%d+%.%d+"
@@ -148,7 +151,7 @@ end
 -- @tparam string name "kvserver" or "etcd"
 -- @return a server without `url`; its `check` does not notice elections
 function M.without_processes(name)
-  if name == "etcd" then note_version("etcd", M.ETCD, "--version") end
+  if name == "etcd" then M.note_version("etcd", M.ETCD, "--version") end
   return new_server(name, {}, true)
 end
 
@@ -272,7 +275,7 @@ end
 -- @tparam[opt] string certificates a directory with cert.pem and key.pem; with it, nginx uses TLS
 -- @return a server
 function M.nginx(certificates)
-  note_version("nginx", "nginx", "-v")
+  M.note_version("nginx", "nginx", "-v")
   local self <const> = new_server("nginx", {})
   return started(self, function()
     self.url = ("%s://%s:8080"):format(certificates and "https" or "http", self.host)
@@ -306,7 +309,7 @@ end
 -- @tparam ?integer spec.sync_ms the time that is added to each sync
 -- @return a server
 function M.etcd(spec)
-  note_version("etcd", M.ETCD, "--version")
+  M.note_version("etcd", M.ETCD, "--version")
   local size <const>, in_memory <const> = spec and spec.size or 3, spec and spec.durable == false
   local self <const>, members <const> = new_server("etcd", Etcd, not in_memory, in_memory and "/dev/shm"), {}
   local function url(port) return ("http://%s:%d"):format(self.host, port) end
@@ -358,7 +361,7 @@ end
 --- Starts three Consul servers, and waits for a leader.
 -- @return a server
 function M.consul()
-  note_version("Consul", "consul", "version")
+  M.note_version("Consul", "consul", "version")
   local self <const> = new_server("Consul", Consul, true)
   return started(self, function()
     for number = 1, 3 do
@@ -441,7 +444,7 @@ end
 --- Starts a Redis server that syncs each write to its append-only file before it replies.
 -- @return a server; it has no `url`, and listens on port 6379 of its field `host`
 function M.redis()
-  note_version("Redis", "redis-server", "--version")
+  M.note_version("Redis", "redis-server", "--version")
   local self <const> = new_server("Redis", Redis, true)
   return started(self, function()
     self:start()

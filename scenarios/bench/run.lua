@@ -16,7 +16,7 @@ local values = require "kvserver.base.values"
 local BENCHMARKS <const> = {
   "workloads", "etcd_benchmark", "sick", "failover", "followers", "durable", "http", "restart", "members", "sizing",
   "cluster", "leases", "watch", "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator",
-  "search", "network", "follow",
+  "search", "network", "follow", "interfaces",
 }
 local SETS <const> = {
   main = { "durable", "restart", "members", "sizing" },
@@ -67,8 +67,8 @@ local OPTIONS <const> = {
       .. "scenarios/bench/NAME.lua describes each of these:\n"
       .. list_benchmarks() },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
-    help = "Another build of kvserver, which takes part in summary, main, sick, followers, search, simulator "
-      .. "and network" },
+    help = "Another build of kvserver, which takes part in summary, main, sick, followers, search, simulator, "
+      .. "network and interfaces" },
   { flag = "--rounds", argument = "N", parse = values.integer(1, 100), help = "Number of rounds (default: 5)" },
   { flag = "--seconds", argument = "N", parse = values.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },

@@ -2,6 +2,8 @@
 --
 --     local before = usage.cpu_s(pids)
 --     local now_mb, peak_mb = usage.memory_mb(pids[1])
+local files = require "kvserver.base.files"
+
 local M = {}
 
 local TICKS_PER_SECOND <const> = 100 -- /proc reports CPU time in ticks
@@ -31,6 +33,25 @@ function M.cpu_s(pids)
     if user then sum = sum + (user + system) / TICKS_PER_SECOND + M.cpu_s(M.children(pid)) end
   end
   return sum
+end
+
+--- Returns the CPU time of the running threads of a process. Unlike `cpu_s`, it is not rounded to ticks of 10 ms.
+-- @tparam integer pid
+-- @treturn number milliseconds
+function M.exact_cpu_ms(pid)
+  local sum_ns = 0
+  for _, thread in ipairs(files.names(("/proc/%d/task"):format(pid))) do
+    sum_ns = sum_ns + (read(pid, ("task/%s/schedstat"):format(thread)):match "^%d+" or 0)
+  end
+  assert(sum_ns > 0, ("/proc has no schedstat for the process %d"):format(pid))
+  return sum_ns / 1e6
+end
+
+--- Returns how many bytes a process has written to files, pipes and sockets.
+-- @tparam integer pid
+-- @treturn integer 0 if the process has ended
+function M.written_bytes(pid)
+  return math.tointeger(read(pid, "io"):match "wchar: (%d+)" or 0)
 end
 
 --- Returns the CPU time of the children of a process that have ended.

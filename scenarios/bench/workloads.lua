@@ -79,6 +79,14 @@ local function cloud_disk(b)
   end
 end
 
+-- The client chooses the rate of these renewals, so the figure is their cost.
+local function ordinary_renewals(b)
+  local got <const> = b:rounds(contestants({ { "ordinary_renewals" } }, {}))
+  b:row { "CPU time per lease renewal, while 10,000 leases of 10 s are kept alive", "us",
+    got.own.ordinary_renewals_cpu_us, "etcd", got.etcd.ordinary_renewals_cpu_us, group = "Throughput",
+    is_headline = true }
+end
+
 local function kept_leases(b)
   local got <const> = b:rounds(contestants({ { "beside_leases" } }, {}))
   b:row { "p99 of a Put, while 100 streams keep 10,000 leases alive", "ms", got.own.beside_leases, "etcd",
@@ -95,6 +103,6 @@ local function least_memory(b)
 end
 
 return {
-  { "calls", workloads }, { "cloud_disk", cloud_disk }, { "kept_leases", kept_leases },
-  { "least_memory", least_memory },
+  { "calls", workloads }, { "cloud_disk", cloud_disk }, { "ordinary_renewals", ordinary_renewals },
+  { "kept_leases", kept_leases }, { "least_memory", least_memory },
 }
