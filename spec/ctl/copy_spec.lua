@@ -1,6 +1,9 @@
 -- Tests the admin commands kv.copy and kv.move on clusters in this process. interrupted_spec.lua adds faults.
+local commands = require "kvserver.admin.commands"
+local report = require "kvserver.admin.commands.report"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
+local uv = require "luv"
 local world = require("spec.support.transfer_world").open
 
 local PREFIX <const>, OVERWRITE <const> = { prefix = true }, { prefix = true, overwrite = true }
@@ -33,6 +36,20 @@ describe("kv.copy and kv.move", function()
       ["\0%FE"] = "", ["\0%FE%22%09%0A"] = "\xff\0", ["\0%FE%FF"] = "ü",
     }, w:keys())
   end)
+
+  it("count as reads only in a dry run", function()
+    for name, words in pairs { ["kv.copy"] = { "a", "b" }, ["kv.move"] = { "a", "b" }, ["kv.undo"] = { 6 } } do
+      for options, only_reads in pairs { [{ dry_run = true }] = true, [{ dry_run = false }] = false, [{}] = false } do
+        local list <const> = { table.unpack(words) }
+        list[#list + 1] = options
+        assert.equal(only_reads, commands.by_name[name].only_reads(table.unpack(list)))
+      end
+    end
+  end)
+
+  it("print a key on one line, without its control characters", function()
+    assert.equal("would add a\\x1b[2J\\nb\n", report.lines({ "added", "a\27[2J\nb" }, true))
+  end)
 end)
 
 describe("kv.copy and kv.move #long", function()
@@ -62,6 +79,10 @@ describe("kv.copy and kv.move #long", function()
     spool.BLOCK_BYTES = 100
     w:assert_fails("--max-key-bytes", "kv.move", "a/", "bb/", PREFIX)
     assert.equal(0, w:run("kv.move", "x/", "a/", PREFIX).keys) -- the repetition of a finished move
+    w:assert_fails("pass --prefix", "kv.copy", "a/", "b/")
+    w:run("kv.move", "a/001", "b")
+    assert.equal(0, w:run("kv.move", "a/001", "b").keys)
+    w:assert_fails("does not exist", "kv.move", "a/001", "a/002")
   end)
 
   it("check the rights for all keys before they write", function()
@@ -74,6 +95,67 @@ describe("kv.copy and kv.move #long", function()
     assert.equal(70, w:run("kv.move", "a/", "c/", PREFIX).removed)
     w:use_token("copier", { c = "r", d = "rw" })
     assert.equal(70, w:run("kv.copy", "c/", "d/", PREFIX).added)
+  end)
+
+  it("refuse a lease that the token may not use before they write, and so does kv.edit", function()
+    local w <close> = world { tokens = true }
+    w:use_token("writer", { [""] = "rw" })
+    fill(w, 70)
+    w:run("kv.put", "foreign", "1", { lease = w:run("kv.put", "a/z", "1", { ttl = "1h" }).lease })
+    w:use_token("limited", { [""] = "r", a = "rw", b = "rw" })
+    spool.BLOCK_BYTES = 100
+    w:assert_fails("may not write all keys of the lease", "kv.move", "a/", "b/", PREFIX)
+    assert(uv.os_setenv("VISUAL", "false"))
+    local _ <close> = setmetatable({}, { __close = function() uv.os_unsetenv "VISUAL" end })
+    w:assert_fails("may not write all keys of the lease", "kv.edit", "a/z")
+    w:run("kv.put", "a/own", "1", { ttl = "1h" })
+    assert.equal(1, w:run("kv.move", "a/own", "b/own").removed)
+  end)
+
+  it("compare binary keys in the order of their bytes, also beside flags", function()
+    local w <close> = world()
+    w:run("kv.mput", { ["a/z"] = "1", ["a/\0%FF"] = "2", ["b/y"] = "3", ["b/\0%FE"] = "4", ["b/\0%FF"] = "2" })
+    w:put_flagged("a/f", "5", 7)
+    assert.equal(2, w:run("kv.copy", "a/", "b/", PREFIX).added)
+    assert.equal(3, w:run("kv.move", "a/", "c/", PREFIX).added)
+  end)
+
+  it("change the flags of a target with the same value only if they must, or may overwrite it", function()
+    for _, name in ipairs { "kv.copy", "kv.move" } do
+      for overwrite, flags in pairs { [false] = "7", [true] = "0" } do
+        local w <close> = world()
+        w:run("kv.put", "a", "1")
+        w:put_flagged("b", "1", 7)
+        w:run(name, "a", "b", { overwrite = overwrite })
+        assert.equal(flags, w:flags "b")
+      end
+    end
+  end)
+
+  it("report a conflict with a key that is as before again", function()
+    local w <close> = world()
+    fill(w, 2)
+    w:intercept(function(_, send, body)
+      if not (body and body:find '^{"if"') then return send() end
+      w:run("kv.put", "b/001", "brief")
+      local response <const> = send()
+      w:run("kv.delete", "b/001")
+      return response
+    end)
+    w:assert_fails("has changed a key meanwhile, so nothing was written", "kv.move", "a/", "b/", PREFIX)
+  end)
+
+  it("do not take the write of another client for their own after a lost response", function()
+    for _, other in ipairs { { "2", 7 }, { "1", 8 } } do
+      local w <close> = world()
+      w:put_flagged("a", "1", 7)
+      w:intercept(function(_, send, body)
+        if not (body and body:find '"cas"') then return send() end
+        w:put_flagged("b", other[1], other[2])
+        return send(), true
+      end)
+      assert.matches('has changed "b" meanwhile', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
+    end
   end)
 
   it("write up to 64 keys at one index, also with flags", function()
@@ -131,15 +213,17 @@ describe("kv.copy and kv.move #long", function()
     end
   end)
 
-  it("recognize their own write of flags after a lost response", function()
-    local w <close> = world()
-    w:put_flagged("a", "1", 7)
-    w:intercept(function(_, send, body)
-      if not (body and body:find '"cas"') then return send() end
-      send()
-      return send(), true
-    end)
-    assert.same({ keys = 1, added = 1, changed = 0, removed = 1, kept = {} }, w:run("kv.move", "a", "b"))
+  it("recognize their own write after a lost response, with and without flags", function()
+    for _, flags in ipairs { 0, 7 } do
+      local w <close> = world()
+      w:put_flagged("a", "1", flags)
+      w:intercept(function(_, send, body)
+        if not (body and (body:find '"cas"' or body:find '^{"if"')) then return send() end
+        send()
+        return send(), true
+      end)
+      assert.same({ keys = 1, added = 1, changed = 0, removed = 1, kept = {} }, w:run("kv.move", "a", "b"))
+    end
   end)
 end)
 
@@ -160,8 +244,9 @@ describe("kv.copy #long", function()
   it("does not bring back a key that has expired meanwhile", function()
     local w <close> = world()
     w:run("kv.put", "a", "1", { ttl = "1s" })
+    task.sleep(700) -- less is left than the shortest TTL
     w:before_write(function() task.sleep(3000) end)
-    assert.is_false((pcall(w.run, w, "kv.copy", "a", "b")))
+    assert.matches('has changed "a" meanwhile', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
     assert.same({}, w:keys())
   end)
 end)

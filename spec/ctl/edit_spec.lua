@@ -5,6 +5,7 @@ local files = require "kvserver.base.files"
 local http = require "spec.support.http"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
+local relay = require "spec.support.relay"
 local uv = require "luv"
 
 describe("kvctl edit #long", function()
@@ -43,9 +44,11 @@ describe("kvctl edit #long", function()
   end)
 
   it("removes the newline that an editor adds, unless the value had one", function()
-    local index <const> = c:mput({ word = "red", lines = "a\n" }).index
+    local index <const> = c:mput({ word = "red", lines = "a\n", dos = "a\r\nb", cr = "a\r" }).index
     assert.equal("unchanged word\n", edit("word", 'echo >>"$1"').stdout)
     assert.equal(index, c:get("word").modified)
+    assert.equal("unchanged dos\n", edit("dos", [[printf "\r\n" >>"$1"]]).stdout)
+    assert.equal("unchanged cr\n", edit("cr", 'echo >>"$1"').stdout)
     assert.equal("unchanged missing\n", edit("missing", "true").stdout)
     for _, key in ipairs { "word", "lines", "new" } do edit(key, 'echo b >"$1"') end
     assert.same({ word = "b", lines = "b\n", new = "b" }, c:mget({ "word", "lines", "new", "missing" }).values)
@@ -65,6 +68,27 @@ describe("kvctl edit #long", function()
       assert.matches("^mine\n", directory.read_file(path))
       assert.equal(0, uv.fs_stat(path).mode & 63)
     end
+  end)
+
+  it("names the file after Ctrl-C", function()
+    local editing
+    local proxy <close> = relay.open(node:url():match "[%d.:]+$", function(data, is_request)
+      if not (is_request and data:find('{"if"', 1, true)) then return nil end
+      editing:kill "sigint"
+      return "drop"
+    end)
+    editing = process.spawn {
+      args = { kvctl.PATH, "edit", "a", "--endpoints", proxy.address, "--timeout", "1m" }, timeout_ms = 120000,
+      env = { TMPDIR = dir.path, VISUAL = "echo mine >" },
+    }
+    local _ <close> = editing
+    editing:wait()
+    assert.matches("interrupted; at least 0 of 1 keys are written", editing.stderr)
+    assert.equal("mine\n", directory.read_file(editing.stderr:match "the edited text is in (.*)\n"))
+  end)
+
+  it("refuses a key that is not text", function()
+    assert.matches("^kvctl: edit: key: ", edit("caf\xe9", "true").stderr)
   end)
 
   it("needs an editor if there is no terminal", function()

@@ -104,6 +104,28 @@ describe("kv.undo #long", function()
     end
   end)
 
+  it("undoes thousands of keys, each with its own flags", function()
+    local w <close> = world()
+    local function set(value)
+      local lines <const> = { "key,value,flags\n" }
+      for i = 1, 2100 do lines[#lines + 1] = ("k%04d,%s,%d\n"):format(i, value, i) end
+      w:import(table.concat(lines))
+    end
+    set "old"
+    local before <const>, first <const> = w:export(), w:last_index() + 1
+    set "new"
+    assert.equal(2100, w:run("kv.undo", first .. ".." .. w:last_index()).changed)
+    assert.is_true(before == w:export())
+  end)
+
+  it("asks a limited token for a prefix", function()
+    local w <close> = world { tokens = true }
+    w:use_token("limited", { a = "rw" })
+    local index <const> = w:run("kv.put", "a", "1").index
+    assert.matches("pass a --prefix", tostring(select(2, pcall(w.run, w, "kv.undo", index))), 1, true)
+    assert.equal(1, w:run("kv.undo", index, { prefix = "a" }).removed)
+  end)
+
   it("reads values that do not fit into one response", function()
     local w <close> = world()
     local old <const> = {}
@@ -158,6 +180,18 @@ describe("a saved log #long", function()
     assert.same({ "again", "held" }, w:run("kv.undo", first .. ".." .. last, { from = path }).kept)
     assert.same({ deleted = "1", same_value = "1" }, w:keys())
     assert.same({ "7", "8" }, { w:flags "deleted", w:flags "same_value" })
+  end)
+
+  it("serves kv.undo beyond the history of the node, which then warns of the unknown changes", function()
+    local w <close> = world { watch_history_bytes = 65536 }
+    local index
+    local path <const> = save(w, function()
+      w:run("kv.put", "a", "1")
+      index = w:run("kv.delete", "a").index
+    end)
+    for i = 1, 100 do w:run("kv.put", "b" .. i, ("v"):rep(4000)) end
+    assert.equal(1, w:run("kv.undo", index, { from = path }).added)
+    assert.matches("are unknown; a key that was written and deleted again", w.warnings[#w.warnings])
   end)
 
   it("of another cluster is refused by kv.undo, and read by kv.get", function()

@@ -73,7 +73,10 @@ local function add_move(work, key, source, target_key, target, how)
   -- The deletion comes first. It would end the key's own lease, but the target takes its place in that lease.
   local deletion <const> = { key = key, modified = source.modified, deletes = true }
   local write <const> = { key = target_key, modified = target.modified }
-  if target.value ~= source.value or source.lease or not has_same_marks(source, target) then
+  -- A target with the same value is left alone, unless the lease or the flags of the source would be lost with it, or
+  -- the value would expire with the target.
+  local loses_flags <const> = source.flags ~= target.flags and (source.flags or how.overwrites)
+  if target.value ~= source.value or source.lease or target.lease or loses_flags then
     write.value, write.flags, write.lease = source.value, source.flags, source.lease
   end
   if how.has_room and work:uses_consul(write.flags) then
@@ -112,12 +115,23 @@ local function refuse_targets(first, count)
     or ("%s and %d more targets already have other values"):format(first, count - 1), count == 1 and "it" or "them"))
 end
 
+-- Returns whether the node's history shows that the entry which has written a target has also deleted its source.
+local function was_moved(node, key, target)
+  local news <const> = node:http():changes { key = key, after = target.modified - 1, wait_ms = 0 }
+  local event <const> = news and news.ok and news.events[1]
+  return event and event.index == target.modified and event.changes[1].op == "delete"
+end
+
 -- After a move whose last response was lost, only the targets are left. Its repetition must not fail.
-local function check_no_source(name, from, is_prefix, targets)
-  if not is_prefix then errors.raise("not_found", spelling.quote(from) .. ": the key does not exist") end
-  local text <const> = "no key begins with " .. spelling.quote(from)
-  if name == "copy" or not targets:entries()() then errors.raise("not_found", text) end
-  arguments.warn(text .. ", so nothing is left to move")
+local function check_no_source(node, name, from, is_prefix, targets)
+  local quoted <const> = spelling.quote(from)
+  local text <const> = is_prefix and "no key begins with " .. quoted or ("the key %s does not exist"):format(quoted)
+  local key <const>, target <const> = targets:entries()()
+  if name == "move" and key and (is_prefix or was_moved(node, from, target)) then
+    return arguments.warn(text .. ", so nothing is left to move")
+  end
+  local is_folder <const> = not is_prefix and from:sub(-1) == "/"
+  errors.raise("not_found", text .. (is_folder and "; for a prefix, pass --prefix (in Lua: prefix = true)" or ""))
 end
 
 --- Copies or moves keys. Raises an error if that fails.
@@ -136,7 +150,7 @@ function M.run(node, name, from, to, options, on_changes)
   local sources <close> = snapshot.take(node, work.to, from, options.prefix)
   local targets <close> = snapshot.take(node, work.to, to, options.prefix)
   local atomic_keys <const> = choose_atomic(work, pairs_of(sources, targets, from_bytes, to_bytes))
-  if atomic_keys == 0 then check_no_source(name, from, options.prefix, targets) end
+  if atomic_keys == 0 then check_no_source(node, name, from, options.prefix, targets) end
   -- Consul's API needs a third operation to notice a deleted source. It is left out if the job would not fit otherwise.
   local has_room <const> = 3 * (atomic_keys or 0) <= plan.CONSUL_OPERATIONS_MAX
   local how <const> = { overwrites = options.overwrite, has_room = has_room }

@@ -3,16 +3,15 @@
 --     edit.run(node, "config/app.toml")   --> true
 --
 -- The write has the condition that the key is as it was read. The user's text is removed only after it is stored.
+local arguments = require "kvserver.base.arguments"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
-local link = require "kvserver.admin.transfer.link"
+local job = require "kvserver.admin.transfer.job"
 local lookup = require "kvserver.admin.transfer.lookup"
-local plan = require "kvserver.admin.transfer.plan"
-local rights = require "kvserver.admin.transfer.rights"
-local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
+local types = require "kvserver.types"
 local uv = require "luv"
 
 local M = {}
@@ -51,24 +50,22 @@ local function run_editor(editor, path)
     how == "signal" and "was ended by signal " .. code or "has exited with " .. code), 0)
 end
 
-local function write(to, key, entry, value)
-  local steps <close> = plan.open(to)
-  local flags <const> = not entry.lease and entry.flags or nil
-  steps:lane(flags and "consul" or "native"):step {
-    { key = key, modified = entry.modified, value = value, lease = entry.lease, flags = flags },
-  }
-  if steps:send { on_changes = function() end, on_conflict = function() end } == 0 then return end
-  errors.raise("condition_failed", spelling.quote(key) .. " has changed meanwhile, so nothing was written")
+-- Editors end the last line unasked, in the style of the other lines.
+local function without_added_line_end(text, old)
+  if old:sub(-1) == "\n" or text:sub(-1) ~= "\n" then return text end
+  local has_added_cr <const> = text:sub(-2) == "\r\n" and text ~= old .. "\n"
+  return text:sub(1, has_added_cr and -3 or -2)
 end
 
 -- Returns whether the value has changed.
-local function edit(to, key, entry, editor, path)
+local function edit(work, key, entry, editor, path)
   local old <const> = entry.value or ""
   run_editor(editor, path)
-  local text = read_text(path)
-  if old:sub(-1) ~= "\n" and text:sub(-1) == "\n" then text = text:sub(1, -2) end -- editors add it unasked
+  local text <const> = without_added_line_end(read_text(path), old)
   if text == old then return false end
-  write(to, key, entry, text)
+  local flags <const> = not entry.lease and entry.flags or nil
+  work:step { { key = key, modified = entry.modified, value = text, lease = entry.lease, flags = flags } }
+  work:finish(false, function() end)
   return true
 end
 
@@ -77,21 +74,25 @@ end
 -- @tparam string key its spelling
 -- @treturn boolean whether the value has changed
 function M.run(node, key)
+  local is_key <const>, problem <const> = types.unspell_key(key)
+  if not is_key then error("key: " .. problem, 0) end
   local editor <const> = find_editor()
-  local to <close> = link.open(node)
-  local entry <const> = lookup.one(to, key)
-  if not rights.of(node)(spelling.bytes(key)) then
-    errors.raise("forbidden", "forbidden: the token may not write the key " .. spelling.quote(key))
-  end
+  local work <close> = job.open(node, "edit")
+  local entry <const> = lookup.one(work.to, key)
+  work:check_right(key, entry.lease)
   local directory <const> = files.make_temporary "edit"
   local path <const> = ("%s/%s"):format(directory, file_name(key))
-  local has_started = false
+  local has_started, has_ended = false, false
+  local _ <close> = setmetatable({}, { __close = function()
+    if has_started and not has_ended then arguments.warn("the edited text is in " .. path) end -- after Ctrl-C
+  end })
   local ok <const>, result <const> = pcall(function()
     files.write(path, entry.value or "")
     files.check(path, uv.fs_chmod(path, OWNER_ONLY))
     has_started = true
-    return edit(to, key, entry, editor, path)
+    return edit(work, key, entry, editor, path)
   end)
+  has_ended = true
   if not ok and has_started and files.stat(path) then
     error(errors.failure(errors.kind_of(result), ("%s; the edited text is in %s"):format(result, path)))
   end

@@ -1,5 +1,5 @@
---- One run of copy, move or undo: turns the decisions about its keys into a plan (kvserver.admin.transfer.plan), checks
--- that the token and the node allow them, and counts the results.
+--- One run of edit, copy, move or undo: turns the decisions about its keys into a plan (kvserver.admin.transfer.plan),
+-- checks that the token and the node allow them, and counts the results.
 --
 --     local work <close> = job.open(node, "move")
 --     work:step { { key = "old", modified = 7, deletes = true }, { key = "new", modified = 0, value = "1" } }
@@ -7,6 +7,7 @@
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
+local listing = require "kvserver.admin.transfer.listing"
 local lookup = require "kvserver.admin.transfer.lookup"
 local plan = require "kvserver.admin.transfer.plan"
 local progress = require "kvserver.base.progress"
@@ -17,6 +18,7 @@ local types = require "kvserver.types"
 
 local M = {}
 
+local FORBIDDEN <const> = 403
 local STEP_OPERATIONS_MAX <const> = 3 -- a move checks its source, deletes it, and sets its target
 
 local Job = {}
@@ -62,16 +64,32 @@ function Job:fence()
   self.has_fence = true
 end
 
---- Adds a step. Those without flags are sent last, in their order. Raises an error if the token may not write one of
--- the keys.
+local function may_use_lease(self, lease)
+  if self.may_write "" then return true end
+  self.leases = self.leases or listing.whole_times(self.to)
+  return self.leases[lease] or self.to:send("GET", "/leases/" .. lease).status ~= FORBIDDEN -- it can have ended
+end
+
+--- Raises an error if the token may not write a key.
+-- @tparam string key its spelling
+-- @tparam ?integer lease the lease that the key is to have
+function Job:check_right(key, lease)
+  if not self.may_write(spelling.bytes(key)) then
+    errors.raise("forbidden", "the token may not write the key " .. spelling.quote(key))
+  elseif lease and not may_use_lease(self, lease) then
+    errors.raise("forbidden", ("the token may not write all keys of the lease %d, which %s needs"):format(lease,
+      spelling.quote(key)))
+  end
+end
+
+--- Adds a step. Those without flags are sent last, in their order. Raises an error if the token may not do it.
 -- @tparam {table,...} writes see `step` in kvserver.admin.transfer.plan. Only the last one can have `flags`
 function Job:step(writes)
   local flags <const> = writes[#writes].flags
   for _, write in ipairs(writes) do
     local key <const> = spelling.bytes(write.key)
-    if (write.value or write.deletes) and not self.may_write(key) then
-      errors.raise("forbidden", "forbidden: the token may not write the key " .. spelling.quote(write.key))
-    elseif flags and key ~= write.key then
+    if write.value or write.deletes then self:check_right(write.key, write.lease) end
+    if flags and key ~= write.key then
       error(spelling.quote(write.key) .. ": a binary key cannot have Consul's flags", 0)
     end
     if #key > #self.longest then self.longest = key end
@@ -118,7 +136,8 @@ function Job:finish(is_dry, on_changes)
     for line in function() return self.kept:read "l" end do report { "kept", json.decode(line) } end
   end
   if conflicts == 0 then return counts end
-  errors.raise("condition_failed", conflict_text(self, conflicts, spelling.quote(first_conflict)))
+  local name <const> = first_conflict and spelling.quote(first_conflict) or "a key" -- it can be as before again
+  errors.raise("condition_failed", conflict_text(self, conflicts, name))
 end
 
 function Job:__close()

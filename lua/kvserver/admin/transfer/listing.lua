@@ -132,8 +132,10 @@ function M.expiring_keys(to, prefix, at)
   end
 end
 
--- Returns lease -> its whole TTL, for all leases that the token may use. Reading its keys is not enough.
-local function whole_times(to)
+--- Lists the leases that the token may use. Reading the keys of a lease is not enough for that.
+-- @param to a link of kvserver.admin.transfer.link
+-- @treturn table lease -> its whole TTL in milliseconds
+function M.whole_times(to)
   local times <const>, after = {}, nil
   repeat
     local page <const> = json.decode(get(to, "/leases" .. (after and "?after=" .. after or "")))
@@ -160,7 +162,7 @@ end
 function M.download_ttls(to, prefix, file, at, is_past)
   local wholes, remainders, ended = nil, nil, 0
   local function whole(lease)
-    wholes = wholes or whole_times(to)
+    wholes = wholes or M.whole_times(to)
     return wholes[lease]
   end
   local function remaining(lease)

@@ -17,6 +17,7 @@
 -- The parts are items of JSON arrays. CONDITIONS always have the form {"key":"a","modified":7}; Consul's operations
 -- repeat them in their own way. CHANGES are for the report: "added", "changed" or "removed", each followed by a key.
 -- No two steps of a plan write the same key. Long lanes wait in temporary files.
+local arguments = require "kvserver.base.arguments"
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local jsonreader = require "kvserver.jsonreader"
@@ -294,7 +295,7 @@ end
 -- @tparam ?boolean how.is_dry true: reports the steps as if they had succeeded, but sends nothing
 -- @tparam ?function how.on_changes gets the changes of the steps that have succeeded: a list of words and keys in turn
 -- @tparam ?function how.on_conflict gets, for each conflict, the key that another client has changed
--- @tparam ?string how.name the command, if the message of an error is to say that it can be repeated
+-- @tparam string how.name the command, for messages
 -- @treturn integer the number of steps that conflicts have prevented
 function Plan:send(how)
   local line <close> = progress.open()
@@ -302,15 +303,20 @@ function Plan:send(how)
     plan = self, line = line, is_dry = how.is_dry, on_changes = how.on_changes, on_conflict = how.on_conflict,
     client_id = ("plan-%016x"):format(string.unpack("I8", uv.random(8))), seq = 0, done = 0, conflicts = 0,
   }
-  for _, lane in ipairs(self.lanes) do
-    local ok <const>, why <const> = pcall(send_lane, run, lane)
-    if not ok and (how.is_dry or not how.name) then error(why, 0) end
-    if not ok then
-      error(errors.failure(errors.kind_of(why), ("%s; at least %d of %d keys are written, and the %s can be repeated")
-        :format(why, run.done, self.count, how.name)))
-    end
+  local function state_text()
+    return ("at least %d of %d keys are written, and the %s can be repeated"):format(run.done, self.count, how.name)
   end
-  return run.conflicts
+  local is_writing = not how.is_dry
+  local _ <close> = setmetatable({}, { __close = function()
+    line:erase()
+    if is_writing then arguments.warn("interrupted; " .. state_text()) end
+  end })
+  local ok <const>, why <const> = pcall(function()
+    for _, lane in ipairs(self.lanes) do send_lane(run, lane) end
+  end)
+  is_writing = false
+  if ok then return run.conflicts end
+  error(how.is_dry and why or errors.failure(errors.kind_of(why), ("%s; %s"):format(why, state_text())), 0)
 end
 
 function Plan:__close()

@@ -84,9 +84,8 @@ local function read_saved(run, path, cluster)
     error(("%s is the saved log of the cluster %s, but the nodes belong to the cluster %s, so the indices do not "
       .. "match; use kvctl export --from, and import --keep-existing"):format(path, saved.cluster, cluster), 0)
   end
-  local function on_gap(first, last)
-    add_gap(run, first, last, "the saved log", ("kvserver --inspect %s lists what it has"):format(path))
-  end
+  local advice <const> = ("kvserver --inspect %s lists what it has. For recent entries, leave out --from"):format(path)
+  local function on_gap(first, last) add_gap(run, first, last, "the saved log", advice) end
   if saved.last_index < run.last then on_gap(math.max(saved.last_index + 1, run.first), run.last) end
   return saved_changes.list({ from = path, prefix = run.prefix, since = { index = run.first }, on_gap = on_gap },
     function(page)
@@ -221,7 +220,11 @@ function M.run(node, entries, options, on_changes)
   if options.from == "" then error("from: expected a path, got an empty string", 0) end
   local http <const>, prefix <const> = node:http(), options.prefix or ""
   local probe <const> = { prefix = prefix, limit = 1, keys_only = true }
-  local now <const> = common.expect(http:scan(common.merged(common.LINEARIZABLE, probe))).index
+  local page <const>, why <const> = common.checked(http:scan(common.merged(common.LINEARIZABLE, probe)))
+  if errors.kind_of(why) == "forbidden" then
+    error(errors.failure("forbidden", ("%s; pass a --prefix that the token may read"):format(why)))
+  end
+  local now <const> = (page or error(why, 0)).index
   if last > now then error(("the cluster has not reached index %d; its last index is %d"):format(last, now), 0) end
   local work <close> = job.open(node, "undo")
   local records <close> = sorter.open()
