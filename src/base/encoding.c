@@ -46,7 +46,7 @@ static const uint8_t letters[256] = {
 
 /* Decodes a group of four characters. `padding` (0 to 2) is the number of `=` at the end of the group. The result has
  * three bytes, minus one for each `=`. */
-static bool decode_group(const uint8_t *from, unsigned padding, uint8_t *to) {
+static inline bool decode_group(const uint8_t *from, unsigned padding, uint8_t *to) {
   uint32_t a = letters[from[0]];
   uint32_t b = letters[from[1]];
   uint32_t c = padding < 2 ? letters[from[2]] : IS_LETTER;
@@ -66,9 +66,10 @@ enum status base64_decode(struct bytes text, struct buffer *out) {
   const uint8_t *end = text.data + text.len;
   unsigned padding = end[-1] != '=' ? 0 : end[-2] != '=' ? 1 : 2;
   uint8_t *to = buffer_reserve(out, text.len / 4 * 3);
-  for (const uint8_t *from = text.data; from < end; from += 4, to += 3) {
-    if (!decode_group(from, from + 4 == end ? padding : 0, to)) return STATUS_INVALID;
+  for (const uint8_t *from = text.data; from < end - 4; from += 4, to += 3) {
+    if (!decode_group(from, 0, to)) return STATUS_INVALID;
   }
+  if (!decode_group(end - 4, padding, to)) return STATUS_INVALID;
   out->len += text.len / 4 * 3 - padding;
   return STATUS_OK;
 }
@@ -106,10 +107,11 @@ size_t utf8_valid_prefix(struct bytes view) {
       at += 8;
     while (at < view.len && view.data[at] < 0x80)
       at++;
-    if (at == view.len) break;
-    size_t len = utf8_multibyte_len(view.data + at, view.len - at);
-    if (len == 0) return at;
-    at += len;
+    while (at < view.len && view.data[at] >= 0x80) {
+      size_t len = utf8_multibyte_len(view.data + at, view.len - at);
+      if (len == 0) return at;
+      at += len;
+    }
   }
   return at;
 }

@@ -6,6 +6,7 @@ enum {
   BLOCK_BYTES = 4096, /* the input for which room is reserved at once */
   GROWTH_MAX = 4,     /* \xNN for one byte */
   CHAR_BYTES_MAX = 4, /* the last character of a block can reach beyond it */
+  MIXED_BYTES = 16,   /* after a byte that is not printable ASCII, others are likely to follow */
   WORD_BYTES = 8
 };
 
@@ -73,32 +74,40 @@ struct form {
 
 static const struct form forms[][256] = {[PRINTABLE_ONE_LINE] = FORMS(0), [PRINTABLE_KEEP_LINES] = FORMS(1)};
 
+/* Converts the character at `from`, where `left` bytes remain. Returns its length. */
+static size_t store_character(uint8_t **to, const uint8_t *from, size_t left, const struct form *form_of) {
+  const uint8_t next = left > 1 ? from[1] : 0;
+  const bool may_be_long = (from[0] >= 0xc2) & utf8_continues(next); /* one branch, which is rare in binary data */
+  const size_t len = may_be_long ? utf8_multibyte_len(from, left) : 0;
+  if (len == 0) {
+    const struct form *form = &form_of[*from];
+    memcpy(*to, form->text, GROWTH_MAX);
+    *to += form->len;
+    return 1;
+  }
+  const uint32_t mark = mark_of(from, len);
+  if (mark != 0) {
+    *to = store_mark(*to, mark);
+    return len;
+  }
+  if (left >= CHAR_BYTES_MAX)
+    memcpy(*to, from, CHAR_BYTES_MAX);
+  else
+    memcpy(*to, from, len);
+  *to += len;
+  return len;
+}
+
 /* Converts the characters that begin before `stop`. Returns the number of bytes that they have. */
 static size_t append_block(struct buffer *out, struct bytes text, size_t stop, const struct form *form_of) {
   uint8_t *to = buffer_reserve(out, GROWTH_MAX * (stop + CHAR_BYTES_MAX));
   size_t at = 0;
   while (at < stop) {
-    const uint8_t *from = text.data + at;
-    if (stop - at >= WORD_BYTES && is_printable_word(from)) {
-      memcpy(to, from, WORD_BYTES);
-      to += WORD_BYTES;
-      at += WORD_BYTES;
-      continue;
-    }
-    const uint8_t next = text.len - at > 1 ? from[1] : 0;
-    const bool may_be_long = (from[0] >= 0xc2) & ((next & 0xc0) == 0x80);
-    const size_t len = may_be_long ? utf8_multibyte_len(from, text.len - at) : 0;
-    if (len == 0) {
-      memcpy(to, form_of[*from].text, GROWTH_MAX);
-      to += form_of[*from].len;
-      at++;
-      continue;
-    }
-    const uint32_t mark = mark_of(from, len);
-    if (mark != 0) to = store_mark(to, mark);
-    for (size_t i = 0; i < len && mark == 0; i++)
-      *to++ = from[i];
-    at += len;
+    for (; stop - at >= WORD_BYTES && is_printable_word(text.data + at); at += WORD_BYTES, to += WORD_BYTES)
+      memcpy(to, text.data + at, WORD_BYTES);
+    const size_t end = stop - at > MIXED_BYTES ? at + MIXED_BYTES : stop;
+    while (at < end)
+      at += store_character(&to, text.data + at, text.len - at, form_of);
   }
   out->len = (size_t)(to - out->data);
   return at;

@@ -294,13 +294,12 @@ static void append_character(struct buffer *out, uint32_t code) {
 }
 
 static bool read_escape(struct json_reader *reader) {
-  static const char letters[] = "\"\\/bfnrt";
-  static const char meanings[] = "\"\\/\b\f\n\r\t";
+  static const char meanings[UINT8_MAX + 1] = {
+      ['"'] = '"', ['\\'] = '\\', ['/'] = '/', ['b'] = '\b', ['f'] = '\f', ['n'] = '\n', ['r'] = '\r', ['t'] = '\t'};
   struct bytes text = reader->text;
   size_t at = reader->at;
-  const char *letter = text.len - at < 2 || text.data[at + 1] == 0 ? NULL : strchr(letters, text.data[at + 1]);
-  if (letter != NULL) {
-    buffer_append_byte(&reader->unescaped, (uint8_t)meanings[letter - letters]);
+  if (text.len - at >= 2 && meanings[text.data[at + 1]] != 0) {
+    buffer_append_byte(&reader->unescaped, (uint8_t)meanings[text.data[at + 1]]);
     reader->at += 2;
     return true;
   }

@@ -2,6 +2,7 @@
 
 #include "base/check.h"
 #include "base/encoding.h"
+#include "base/printable.h"
 #include "base/environment.h"
 #include "script/terminal/terminal_guard.h"
 
@@ -71,7 +72,7 @@ static wchar_t first_char(struct bytes text, size_t *used) {
     *used = 0;
     return REPLACEMENT;
   }
-  if (!utf8_valid(bytes_make(text.data, len))) return REPLACEMENT;
+  if (utf8_multibyte_len(text.data, len) == 0) return REPLACEMENT;
   *used = len;
   wchar_t c = (wchar_t)(text.data[0] & (0xff >> (len + 1)));
   for (size_t i = 1; i < len; i++)
@@ -127,10 +128,10 @@ static int char_columns(wchar_t c) {
 size_t line_editor_width(struct bytes text) {
   size_t columns = 0;
   while (text.len > 0) {
-    size_t used;
-    wchar_t c = first_char(text, &used);
+    size_t used = text.data[0] < 0x80 ? printable_ascii_bytes(text) : 0;
+    columns += used;
+    if (used == 0) columns += (size_t)char_columns(first_char(text, &used));
     if (used == 0) used = text.len;
-    columns += (size_t)char_columns(c);
     text.data += used;
     text.len -= used;
   }

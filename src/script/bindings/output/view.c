@@ -184,8 +184,9 @@ static void write_text(lua_State *L, int view, struct view_style style, const st
   struct buffer *out = writer->out;
   if (lua_type(L, view) == LUA_TSTRING) {
     const struct bytes text = lua_check_bytes(L, view);
+    const size_t start = out->len;
     printable_append(out, text, style.keeps_lines ? PRINTABLE_KEEP_LINES : PRINTABLE_ONE_LINE);
-    if (utf8_valid(text)) return;
+    if (out->len - start == text.len || utf8_valid(text)) return; /* a text without escapes is UTF-8 */
     buffer_append_text(out, " (");
     write_integer((lua_Integer)text.len, true, out);
     buffer_append_text(out, " bytes)");
