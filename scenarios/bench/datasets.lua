@@ -31,9 +31,9 @@ M.KINDS = {
     value = function(number) return fill.value(number, 100) end },
   { name = "long_data", label = "long", class = "text", keys = 5000, suffix = ("/a-long-name"):rep(16),
     value = function(number) return ('{"id": %d, "text": "%s"}\n'):format(number, fill.value(number)):rep(8) end },
-  { name = "non_ascii_data", label = "non-ASCII", class = "text", keys = 40000, suffix = "/größe/設定",
+  { name = "non_ascii_data", label = "non-ASCII", class = "text", keys = 25000, suffix = "/größe/設定",
     value = function(number) return number .. (" Grüße, привет, 你好 🙂"):rep(3) end },
-  { name = "binary_data", label = "binary", class = "bytes", keys = 40000, suffix = "/\1\t\27\127",
+  { name = "binary_data", label = "binary", class = "bytes", keys = 25000, suffix = "/\1\t\27\127",
     value = function(number) return "\255" .. scrambled_bytes(number, 99) end },
 }
 

@@ -332,7 +332,7 @@ export class Client {
    * code "compacted".
    * @param {string} prefix
    * @param {Abortable & {snapshot?: boolean}} [options] with `snapshot: false`, each page is read when the caller
-   *   reaches it, and shows the state of that moment. Each page is twice as long as the one before, up to 10,000 entries
+   *   reaches it, and shows the state of that moment. The length of the pages doubles, up to 10,000 entries
    * @returns {AsyncGenerator<Entry, void, void>}
    */
   async* scan(prefix, options = {}) {
