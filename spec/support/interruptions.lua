@@ -281,13 +281,9 @@ function Trial:on_request(request)
   return not fault:find "response lost" and response or nil
 end
 
---- The ways to interrupt a request. A late request arrives during a later request, also one of the next run.
-M.FAULTS = {
-  "killed before", "killed after", "killed, request late", "killed, leader fails", "leader fails",
-  "response lost, duplicate late",
-}
-
---- Runs the command once.
+--- Runs the command once. The faults are "killed before", "killed after", "killed, request late", "killed, leader
+-- fails", "leader fails", "response lost" and "response lost, duplicate late". A late request arrives during a later
+-- one, which can belong to the next run.
 -- @tparam table run `read` or `write`, the number of the request of this kind that gets the `fault`; `has_writer`;
 --   `overwrites`
 -- @treturn table the same table with the `counts` of both kinds, `is_killed`, and the error as `failure`
