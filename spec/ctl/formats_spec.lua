@@ -180,6 +180,7 @@ describe("an import", function()
       ["key,value,Value\n"] = "line 1: the header has two columns for the value",
       ['key,value\n"a","1\n2"\nb,1,5\n'] = "line 4: the header has no column for cell 3",
       ["key,value\na;1\n"] = 'line 2: expected 2 cells with "," between them, got 1',
+      ['value,note,key\n"",""\n'] = 'line 2: expected 3 cells with "," between them, got 2',
       ['key,value\na,"1\nb,2\n'] = "line 2: a quoted cell has no closing quote",
       ['key,value\na,"1"2\n'] = 'line 2: expected "," after a quoted cell',
       ["key,value\n#a,1\n"] = "line 2: the line can be a comment or a key",

@@ -1,4 +1,4 @@
-/* libFuzzer target of the readers and writers of imports and exports. They are Lua code, and so are the checks:
+/* libFuzzer target of the readers and writers of imports and exports. They are C and Lua code; the checks are in
  * spec/fuzz/import.lua. Run the target in the root of the project.
  *
  * libFuzzer cannot see which Lua code an input reaches, so a hook counts each step from one line to the next in

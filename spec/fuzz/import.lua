@@ -4,13 +4,18 @@
 -- - The result does not depend on where the blocks of the file end.
 -- - What a reader has accepted, and the input itself as keys and values, comes back from an export in each format.
 --   The format is recognized. Only env and sh may refuse a key.
+-- - The keys that an import accepts become valid items with the same content, and come out of its comparison in order.
+-- - The input as a listing of a node is read or refused, but never crashes.
 
 -- The fuzzer has no event loop, and the readers need one only to let other tasks run.
 package.loaded["kvserver.task"], package.loaded.luv = { yield = function() end }, {}
 
 local formats = require "kvserver.admin.transfer.formats"
 local import_files = require "spec.support.import_files"
+local json_stream = require "kvserver.admin.transfer.json_stream"
+local jsonreader = require "kvserver.jsonreader"
 local spool = require "kvserver.admin.transfer.spool"
+local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
 
 local BLOCK_BYTES <const> = spool.BLOCK_BYTES
@@ -52,7 +57,46 @@ local function check_exports(entries)
   end
 end
 
+local function small_sorter()
+  local file = ""
+  return transfer.sorter(100, function(run) file = file .. run end,
+    function(offset, bytes) return file:sub(offset + 1, offset + bytes) end)
+end
+
+local function check_items(entries)
+  local records <const>, blocks <const>, accepted <const>, unseen <const> = small_sorter(), {}, {}, {}
+  local add <const>, _, finish <const> = transfer.collector(import_files.source "", records, {
+    prefix = "", block_bytes = 100, block_items = 3, on_largest = function() end,
+    on_items = function(_, items) blocks[#blocks + 1] = items end,
+  })
+  for line, entry in ipairs(entries) do
+    local ok <const>, why <const> = pcall(add, line, table.unpack(entry, 1, 4))
+    assert(ok or why:find "^file: line %d+: ", why)
+    if ok then accepted[#accepted + 1], unseen[entry[1]] = entry, true end
+  end
+  finish()
+  local written <const> = {}
+  for text in table.concat(blocks):gmatch "(.-),?\n" do
+    local item <const> = assert(jsonreader.read(text))
+    local kv <const> = item.KV or { Key = item.key, Value = item.value_base64 }
+    written[#written + 1] = { kv.Key, item.value or types.base64_decode(kv.Value), kv.Flags }
+  end
+  check_same(accepted, written, true, "an item differs from its key")
+  local previous = ""
+  for name in transfer.changes(records, function() end) do
+    local key <const> = types.unspell_key(name)
+    assert(unseen[name] and previous < key, "the comparison has a wrong key")
+    previous, unseen[name] = key, nil
+  end
+  assert(not next(unseen), "the comparison has lost a key")
+end
+
+local function read_listing(data, records)
+  for _ in json_stream.open(import_files.source('[{"Key":"a","Value":""},' .. data)):entries(records) do end
+end
+
 return function(data)
+  pcall(read_listing, data, #data % 2 == 0 and small_sorter() or nil)
   read(data, READ[#data % #READ + 1])
   local entries <const>, name <const> = read(data)
   if entries then
@@ -62,7 +106,9 @@ return function(data)
   else
     local pairs_of_data <const> = {}
     for key, value in data:gmatch "([^\1]*)\1([^\1]*)\1?" do pairs_of_data[#pairs_of_data + 1] = { key, value } end
+    check_items(pairs_of_data)
     return check_exports(pairs_of_data)
   end
+  check_items(entries)
   check_exports(entries)
 end

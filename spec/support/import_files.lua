@@ -25,6 +25,13 @@ local function stream_of(text)
   return stream
 end
 
+--- Returns a source with the name "file".
+-- @tparam string text
+-- @return a source of kvserver.admin.transfer.source
+function M.source(text)
+  return source.of(stream_of(text), "file")
+end
+
 --- Reads a file with the name "file". Raises the error of the reader.
 -- @tparam string text
 -- @tparam[opt] string name the format; the default is to recognize it
@@ -35,7 +42,7 @@ function M.read(text, name)
   local entries <const>, notes <const>, warn <const> = {}, {}, arguments.warn
   local _ <close> = setmetatable({}, { __close = function() arguments.warn = warn end })
   function arguments.warn(note) notes[#notes + 1] = note end
-  local input <const> = source.of(stream_of(text), "file")
+  local input <const> = M.source(text)
   name = formats.recognize(input, name)
   formats.by_name[name].read(input, function(_, ...) entries[#entries + 1] = { ... } end)
   return entries, name, notes

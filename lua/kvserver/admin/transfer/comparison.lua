@@ -7,7 +7,7 @@
 --     for key, change, position in keys:each(input) do print(change, key) end   --> added a
 --
 -- Each key of either side becomes a record with a hash of its content. Sorting brings the records of a key together.
--- All keys and prefixes of this module are real bytes, and not spellings.
+-- The keys and prefixes that this module takes are real bytes, and not spellings.
 local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spelling = require "kvserver.base.spelling"
@@ -41,32 +41,44 @@ end
 function Comparison:add_from_cluster(node, to, prefix)
   local file <close> = spool.open()
   listing.download(node, spelling.of(prefix), file)
-  local records <const>, has_keys = self.records.core, false
-  for key, value, flags in listing.entries(file) do
-    has_keys = true
-    transfer.add_stored(records, spelling.bytes(key), value, flags)
-  end
-  if not has_keys then return end
+  local records <const> = self.records.core
+  if not listing.add_stored(file, records) then return end
   for key in listing.expiring_keys(to, spelling.of(prefix)) do
     transfer.add_expiring(records, spelling.bytes(key))
+  end
+end
+
+local function repetition_checker(self, input)
+  return function(key, line, first_line, is_same)
+    if self.has_unique_keys then
+      input:fail(line, "another path in line %d also has the name %s; rename one of them", first_line,
+        spelling.quote(key))
+    elseif not is_same then
+      input:fail(line, "the key %s already has another value in line %d; remove one of them", spelling.quote(key),
+        first_line)
+    end
   end
 end
 
 --- Walks through the keys of both sides in byte order. Raises an error if the file has a key twice with different
 -- values, because it is unclear which one the user wants.
 -- @param input the file, a source of kvserver.admin.transfer.source
--- @treturn function an iterator that returns a key, what an import does to it ("added", "changed", "unchanged" or
---   "removed"), and its first position in the file
+-- @treturn function an iterator that returns the spelling of a key, what an import does to it ("added", "changed",
+--   "unchanged" or "removed"), and its first position in the file
 function Comparison:each(input)
-  return transfer.changes(self.records.core, function(key, line, first_line, is_same)
-    if self.has_unique_keys then
-      input:fail(line, "another path in line %d also has the name %s; rename one of them", first_line,
-        spelling.quote(spelling.of(key)))
-    elseif not is_same then
-      input:fail(line, "the key %s already has another value in line %d; remove one of them",
-        spelling.quote(spelling.of(key)), first_line)
-    end
-  end)
+  return transfer.changes(self.records.core, repetition_checker(self, input))
+end
+
+--- Like `each`, but only counts the keys.
+-- @param input the file
+-- @treturn integer
+function Comparison:count(input)
+  local total = 0
+  for count in transfer.counts(self.records.core, repetition_checker(self, input)) do
+    total = total + count
+    input:pause()
+  end
+  return total
 end
 
 --- Collects a few prefixes that cover the keys of a file, so that a small file is not compared with the whole cluster.

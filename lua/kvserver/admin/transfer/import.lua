@@ -87,30 +87,26 @@ end
 
 -- ---- phase 2 ----
 
--- Returns the number of different keys in the file.
-local function count_keys(job, input)
-  if job.is_sorted then return job.count end
-  local count = 0
-  for _ in job.keys:each(input) do count = count + 1 end
-  return count
-end
-
 -- Adds `keys`, `added`, `changed` and `removed` to the result. Returns the set of the positions of the items to send.
 local function find_changes(job, input, prunes, result)
   local needed <const>, unreadable = transfer.positions(), 0
   result.keys, result.added, result.changed, result.removed = 0, json.array {}, json.array {}, json.array {}
+  local reads_all <const> = job.may_read(job.prefix)
   for key, found, position in job.keys:each(input) do
     local change = found
-    if change == "added" and not job.may_read(key) then change, unreadable = "changed", unreadable + 1 end
+    if change == "added" and not reads_all and not job.may_read(spelling.bytes(key)) then
+      change, unreadable = "changed", unreadable + 1
+    end
     if change ~= "removed" then result.keys = result.keys + 1 end
     if change == "added" or change == "changed" and not job.keeps then
-      table.insert(result[change], spelling.of(key))
+      local list <const> = result[change]
+      list[#list + 1] = key
       needed:add(position)
     elseif change == "removed" and prunes then
-      if not job.may_write(key) then
-        errors.raise("forbidden", "the token may not remove the key " .. spelling.quote(spelling.of(key)))
+      if not job.may_write(spelling.bytes(key)) then
+        errors.raise("forbidden", "the token may not remove the key " .. spelling.quote(key))
       end
-      table.insert(result.removed, spelling.of(key))
+      table.insert(result.removed, key)
     end
   end
   if unreadable > 0 then
@@ -214,7 +210,7 @@ function M.run(node, path, options)
     if result.removed[1] then check_removal(job, input, result) end
     add_needed(lanes, waiting, needed)
   else
-    result.keys = count_keys(job, input)
+    result.keys = job.is_sorted and job.count or keys:count(input)
   end
   if result.keys == 0 then arguments.warn(input.name .. ": the file has no keys") end
   line:erase()

@@ -39,10 +39,12 @@ function M.open(input)
 end
 
 --- Walks through a response to GET /v1/kv?recurse.
+-- @param[opt] records a sorter of kvserver.transfer. Most entries then go there as by transfer.add_stored, and the
+--   iterator returns only the others, among them the first
 -- @treturn function an iterator that returns a key and its value; then its flags, `created` and `modified`, as digits;
 --   then the session that holds the key, if there is one
-function Stream:entries()
-  local next_item <const>, next_usual <const> = self:items(), self:usual_entries()
+function Stream:entries(records)
+  local next_item <const>, next_usual <const> = self:items(), self:usual_entries(records)
   return function()
     local key <const>, value, flags, created, modified = next_usual()
     if key then return key, value, flags, created, modified end

@@ -14,6 +14,8 @@ local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local link = require "kvserver.admin.transfer.link"
 local source = require "kvserver.admin.transfer.source"
+local spelling = require "kvserver.base.spelling"
+local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
 
 local M = {}
@@ -61,6 +63,25 @@ function M.download_past(node, prefix, file, at)
   return has_leases
 end
 
+local function open_download(file, on_block)
+  local input <const> = source.of(file:rewind(), "the response of the node")
+  input.on_block = on_block
+  return json_stream.open(input)
+end
+
+--- Adds the keys of a download to a comparison.
+-- @param file the file of `download`
+-- @param records the sorter of kvserver.transfer that has the records of the comparison
+-- @treturn boolean whether there are keys
+function M.add_stored(file, records)
+  local has_keys = false
+  for key, value, flags in open_download(file):entries(records) do
+    has_keys = true
+    transfer.add_stored(records, spelling.bytes(key), value, flags ~= "0" and flags or nil)
+  end
+  return has_keys
+end
+
 --- Reads a download from its beginning.
 -- @param file the file of `download`
 -- @tparam[opt] function on_block gets the share of the file that has been read
@@ -68,9 +89,7 @@ end
 -- @treturn function an iterator that returns a key, its value, its flags as digits (nil if they are 0), the result
 --   of `session_ttl`, its version as digits, and the session that holds it
 function M.entries(file, on_block, session_ttl)
-  local input <const> = source.of(file:rewind(), "the response of the node")
-  input.on_block = on_block
-  local next_entry <const> = json_stream.open(input):entries()
+  local next_entry <const> = open_download(file, on_block):entries()
   return function()
     local key <const>, value, flags, _, modified, session = next_entry()
     local session_ms <const> = session and session_ttl and session_ttl(key, session)

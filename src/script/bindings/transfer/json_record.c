@@ -1,7 +1,5 @@
 #include "script/bindings/transfer/json_record.h"
 
-#include <strings.h>
-
 #include "script/bindings/lua_values.h"
 #include "script/bindings/parts/lua_jsonreader.h"
 
@@ -51,10 +49,18 @@ struct record {
   uint32_t seen, stored; /* sets of fields */
 };
 
+static bool is_named(const struct field *field, struct bytes name) {
+  if (field->name_bytes != name.len) return false;
+  for (size_t i = 0; i < name.len; i++) {
+    const uint8_t c = name.data[i];
+    if ((c >= 'A' && c <= 'Z' ? c | 0x20 : c) != field->name[i]) return false;
+  }
+  return true;
+}
+
 static size_t find_field(struct bytes name) {
   size_t i = 0;
-  while (i < FIELD_UNKNOWN &&
-         (fields[i].name_bytes != name.len || strncasecmp(fields[i].name, (const char *)name.data, name.len) != 0))
+  while (i < FIELD_UNKNOWN && !is_named(&fields[i], name))
     i++;
   return i;
 }

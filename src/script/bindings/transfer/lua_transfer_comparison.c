@@ -2,18 +2,21 @@
  *
  *   add_stored(sorter, key, value, flags) adds a key of the cluster, as its real bytes
  *   add_expiring(sorter, key) adds that this key has a TTL or a lease
- *   changes(sorter, on_repeated) -> an iterator over the keys in byte order. It returns a key, what an import does to
- *       it, and its first position in the file. on_repeated(key, line, first_line, is_same) is called for each further
- *       line that has the key */
+ *   changes(sorter, on_repeated) -> an iterator over the keys in byte order. It returns the spelling of a key, what an
+ *       import does to it, and its first position in the file. on_repeated(spelling, line, first_line, is_same) is
+ *       called for each further line that has the key
+ *   counts(sorter, on_repeated) -> a similar iterator that returns only how many keys each of its steps has passed */
 #include "base/hash.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/transfer/comparison.h"
 #include "script/bindings/transfer/sorter.h"
 #include "script/bindings/transfer/transfer.h"
+#include "types/key.h"
 
 /* A record is the key, a NUL, the origin, and three numbers: the line, the hash of the content, and the position. In
  * the key, the bytes 0 and 1 become 1 1 and 1 2. These escapes and the big-endian numbers keep the order. */
 enum { ESCAPE = 1, NUMBER_BYTES = 8, TAIL_BYTES = 2 + 3 * NUMBER_BYTES };
+enum { KEYS_PER_COUNT = 10000 };
 
 struct record {
   struct bytes escaped_key;
@@ -41,9 +44,12 @@ void comparison_add(lua_State *L, int sorter, const struct compared_key *key, st
   buffer_clear(scratch);
   uint8_t *at = buffer_reserve(scratch, 2 * name.len + TAIL_BYTES);
   for (size_t i = 0; i < name.len; i++) {
-    const uint8_t byte = name.data[i];
-    if (byte <= ESCAPE) *at++ = ESCAPE;
-    *at++ = byte <= ESCAPE ? (uint8_t)(byte + 1) : byte;
+    uint8_t byte = name.data[i];
+    if (byte <= ESCAPE) {
+      *at++ = ESCAPE;
+      byte++;
+    }
+    *at++ = byte;
   }
   *at++ = 0;
   *at++ = (uint8_t)key->origin;
@@ -61,40 +67,40 @@ static bool first_record(lua_State *L, int sorter, struct record *out) {
   return true;
 }
 
-static void push_key(lua_State *L, struct bytes escaped) {
-  luaL_Buffer key;
-  luaL_buffinit(L, &key);
-  for (const uint8_t *found; (found = memchr(escaped.data, ESCAPE, escaped.len)) != NULL;) {
-    const size_t before = (size_t)(found - escaped.data);
-    if (before + 1 == escaped.len) break;
-    luaL_addlstring(&key, (const char *)escaped.data, before);
-    luaL_addchar(&key, (char)(found[1] - 1));
-    escaped = bytes_make(found + 2, escaped.len - before - 2);
-  }
-  luaL_addlstring(&key, (const char *)escaped.data, escaped.len);
-  luaL_pushresult(&key);
-}
-
 /* ---- functions for Lua ---- */
 
-enum { UPVALUE_SCRATCH = 1, UPVALUE_SORTER, UPVALUE_ON_REPEATED };
+enum { UPVALUE_SCRATCH = 1, UPVALUE_SPELLING, UPVALUE_ESCAPED_KEY, UPVALUE_SORTER, UPVALUE_ON_REPEATED };
 
-static int next_change(lua_State *L) {
+static struct buffer *buffer_at(lua_State *L, int upvalue) {
+  return lua_touserdata(L, lua_upvalueindex(upvalue));
+}
+
+/* Pushes the spelling of the key of take_key. */
+static void push_key(lua_State *L) {
+  const struct bytes escaped = buffer_view(buffer_at(L, UPVALUE_ESCAPED_KEY));
+  uint8_t *key = buffer_reserve(buffer_at(L, UPVALUE_SCRATCH), escaped.len);
+  size_t bytes = 0;
+  for (size_t i = 0; i < escaped.len; i++)
+    key[bytes++] =
+        escaped.data[i] == ESCAPE && i + 1 < escaped.len ? (uint8_t)(escaped.data[++i] - 1) : escaped.data[i];
+  lua_push_bytes(L, key_spell(bytes_make(key, bytes), buffer_at(L, UPVALUE_SPELLING)));
+}
+
+/* Takes the records of the next key. Returns what an import does to this key; NULL if there is none. */
+static const char *take_key(lua_State *L, uint64_t *position) {
   const int sorter = lua_upvalueindex(UPVALUE_SORTER);
   struct record first, next;
-  if (!first_record(L, sorter, &first)) return 0;
-  push_key(L, first.escaped_key);
-  const int key = lua_gettop(L);
-  struct buffer *escaped_key = lua_touserdata(L, lua_upvalueindex(UPVALUE_SCRATCH));
+  if (!first_record(L, sorter, &first)) return NULL;
+  struct buffer *escaped_key = buffer_at(L, UPVALUE_ESCAPED_KEY);
   buffer_clear(escaped_key);
   buffer_append_bytes(escaped_key, first.escaped_key);
-  const char *change = first.origin == ORIGIN_FILE ? "added" : "removed";
-  for (;;) {
+  *position = first.position;
+  for (const char *change = first.origin == ORIGIN_FILE ? "added" : "removed";;) {
     sorter_drop_first(L, sorter);
-    if (!first_record(L, sorter, &next) || !bytes_equal(next.escaped_key, buffer_view(escaped_key))) break;
+    if (!first_record(L, sorter, &next) || !bytes_equal(next.escaped_key, buffer_view(escaped_key))) return change;
     if (next.origin == ORIGIN_FILE) {
       lua_pushvalue(L, lua_upvalueindex(UPVALUE_ON_REPEATED));
-      lua_pushvalue(L, key);
+      push_key(L);
       lua_pushinteger(L, (lua_Integer)next.line);
       lua_pushinteger(L, (lua_Integer)first.line);
       lua_pushboolean(L, next.hash == first.hash);
@@ -103,19 +109,44 @@ static int next_change(lua_State *L) {
       change = next.origin == ORIGIN_STORED && next.hash == first.hash ? "unchanged" : "changed";
     }
   }
+}
+
+static int next_change(lua_State *L) {
+  uint64_t position;
+  const char *change = take_key(L, &position);
+  if (change == NULL) return 0;
+  push_key(L);
   lua_pushstring(L, change);
-  lua_pushinteger(L, (lua_Integer)first.position);
+  lua_pushinteger(L, (lua_Integer)position);
   return 3;
 }
 
-static int open_changes(lua_State *L) {
+static int next_count(lua_State *L) {
+  lua_Integer count = 0;
+  for (uint64_t position; count < KEYS_PER_COUNT && take_key(L, &position) != NULL;)
+    count++;
+  lua_pushinteger(L, count);
+  return count > 0 ? 1 : 0;
+}
+
+static int push_iterator(lua_State *L, lua_CFunction next) {
   luaL_checkudata(L, 1, SORTER_TYPE);
   luaL_checktype(L, 2, LUA_TFUNCTION);
   lua_settop(L, 2);
-  lua_buffer_push(L);
-  lua_insert(L, UPVALUE_SCRATCH);
-  lua_pushcclosure(L, next_change, UPVALUE_ON_REPEATED);
+  while (lua_gettop(L) < UPVALUE_ON_REPEATED) {
+    lua_buffer_push(L);
+    lua_insert(L, 1);
+  }
+  lua_pushcclosure(L, next, UPVALUE_ON_REPEATED);
   return 1;
+}
+
+static int open_changes(lua_State *L) {
+  return push_iterator(L, next_change);
+}
+
+static int open_counts(lua_State *L) {
+  return push_iterator(L, next_count);
 }
 
 static int add_from_cluster(lua_State *L, struct compared_key key) {
@@ -136,8 +167,11 @@ static int add_expiring(lua_State *L) {
 }
 
 void lua_transfer_add_comparison(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"add_stored", add_stored}, {"add_expiring", add_expiring}, {"changes", open_changes}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"add_stored", add_stored},
+                                       {"add_expiring", add_expiring},
+                                       {"changes", open_changes},
+                                       {"counts", open_counts},
+                                       {NULL, NULL}};
   lua_buffer_push(L);
   luaL_setfuncs(L, functions, 1);
 }

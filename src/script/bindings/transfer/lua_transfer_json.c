@@ -8,9 +8,12 @@
 #include "base/encoding.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/parts/lua_jsonreader.h"
+#include "script/bindings/transfer/comparison.h"
 #include "script/bindings/transfer/json_record.h"
 #include "script/bindings/transfer/reader.h"
+#include "script/bindings/transfer/sorter.h"
 #include "script/bindings/transfer/transfer.h"
+#include "types/key.h"
 
 static const char stream_type[] = "kvserver.transfer.json_stream";
 
@@ -234,29 +237,66 @@ static bool take_until(struct bytes *rest, char stop, struct bytes *out) {
   return found != NULL && bytes_take(rest, (size_t)(found - rest->data), out);
 }
 
+struct listed_key {
+  struct buffer *key, *value; /* the key is a spelling */
+  struct bytes flags, created, modified;
+};
+
+static const char *append_string(void *out, enum json_kind kind, struct bytes text) {
+  (void)kind;
+  buffer_append_bytes(out, text);
+  return NULL;
+}
+
+static bool take_string(struct bytes *rest, struct buffer *out) {
+  static const struct json_events events = {.scalar = append_string};
+  struct bytes text;
+  struct error err;
+  return rest->len > 0 && rest->data[0] == '"' && bytes_take(rest, measure(*rest).bytes, &text) &&
+         json_read(text, &events, out, &err) == STATUS_OK;
+}
+
 /* Reads a comma and an entry in exactly the form of httpapi/consul/json.c, several times faster than json_read. Returns
- * nothing for any other text, such as a session or an incomplete entry. */
+ * false for any other text, such as a session or an incomplete entry. */
+static bool read_usual_entry(struct reader *reader, struct listed_key *entry) {
+  struct bytes rest = reader_rest(reader), skipped, encoded = {0};
+  buffer_clear(entry->key);
+  buffer_clear(entry->value);
+  const bool is_usual = take_text(&rest, ",{\"LockIndex\":") && take_until(&rest, ',', &skipped) &&
+                        take_text(&rest, ",\"Key\":") && take_string(&rest, entry->key) &&
+                        take_text(&rest, ",\"Flags\":") && take_until(&rest, ',', &entry->flags) &&
+                        take_text(&rest, ",\"Value\":\"") && take_until(&rest, '"', &encoded) &&
+                        take_text(&rest, "\",\"CreateIndex\":") && take_until(&rest, ',', &entry->created) &&
+                        take_text(&rest, ",\"ModifyIndex\":") && take_until(&rest, '}', &entry->modified);
+  if (!is_usual || base64_decode(encoded, entry->value) != STATUS_OK) return false;
+  reader->at = reader->text.len - rest.len + 1;
+  return true;
+}
+
+enum { UPVALUE_SORTER = UPVALUE_READER + 1, UPVALUE_KEY, UPVALUE_VALUE, UPVALUE_SCRATCH };
+
+/* Returns the next usual entry. With a sorter, adds all usual entries that follow to it instead. */
 static int next_usual_entry(lua_State *L) {
   struct reader *reader = reader_at(L, lua_upvalueindex(UPVALUE_READER));
-  struct bytes rest = reader_rest(reader), skipped, key, flags, created, modified, encoded = {0};
-  bool is_usual = take_text(&rest, ",{\"LockIndex\":") && take_until(&rest, ',', &skipped) &&
-                  take_text(&rest, ",\"Key\":") && bytes_take(&rest, measure(rest).bytes, &key) &&
-                  take_text(&rest, ",\"Flags\":") && take_until(&rest, ',', &flags) &&
-                  take_text(&rest, ",\"Value\":\"") && take_until(&rest, '"', &encoded) &&
-                  take_text(&rest, "\",\"CreateIndex\":") && take_until(&rest, ',', &created) &&
-                  take_text(&rest, ",\"ModifyIndex\":") && take_until(&rest, '}', &modified);
-  struct buffer *value = lua_touserdata(L, lua_upvalueindex(UPVALUE_READER + 1));
-  buffer_clear(value);
-  if (!is_usual || base64_decode(encoded, value) != STATUS_OK) return 0;
-  struct lua_json_builder builder = lua_json_builder_begin(L);
-  struct error err;
-  if (json_read(key, &lua_json_events, &builder, &err) != STATUS_OK) return 0;
-  reader->at = reader->text.len - rest.len + 1;
-  lua_buffer_push_string(L, value);
-  lua_push_bytes(L, flags);
-  lua_push_bytes(L, created);
-  lua_push_bytes(L, modified);
-  return 5;
+  struct listed_key entry = {.key = lua_touserdata(L, lua_upvalueindex(UPVALUE_KEY)),
+                             .value = lua_touserdata(L, lua_upvalueindex(UPVALUE_VALUE))};
+  while (read_usual_entry(reader, &entry)) {
+    if (lua_isnil(L, lua_upvalueindex(UPVALUE_SORTER))) {
+      lua_buffer_push_string(L, entry.key);
+      lua_buffer_push_string(L, entry.value);
+      lua_push_bytes(L, entry.flags);
+      lua_push_bytes(L, entry.created);
+      lua_push_bytes(L, entry.modified);
+      return 5;
+    }
+    const char *error = key_unspell(entry.key, 0);
+    if (error != NULL) reader_fail(reader, reader->line, "a key: %s", error);
+    struct compared_key stored = {
+        .origin = ORIGIN_STORED, .key = buffer_view(entry.key), .value = buffer_view(entry.value)};
+    if (!bytes_equal(entry.flags, bytes_of("0"))) stored.flags = entry.flags;
+    comparison_add(L, lua_upvalueindex(UPVALUE_SORTER), &stored, lua_touserdata(L, lua_upvalueindex(UPVALUE_SCRATCH)));
+  }
+  return 0;
 }
 
 /* ---- methods ---- */
@@ -336,9 +376,11 @@ static int stream_sequence(lua_State *L) {
 
 static int stream_usual_entries(lua_State *L) {
   check_stream(L);
-  lua_settop(L, 1);
-  lua_buffer_push(L);
-  lua_pushcclosure(L, next_usual_entry, 2);
+  lua_settop(L, UPVALUE_SORTER);
+  if (!lua_isnil(L, UPVALUE_SORTER)) luaL_checkudata(L, UPVALUE_SORTER, SORTER_TYPE);
+  while (lua_gettop(L) < UPVALUE_SCRATCH)
+    lua_buffer_push(L);
+  lua_pushcclosure(L, next_usual_entry, UPVALUE_SCRATCH);
   return 1;
 }
 
