@@ -27,7 +27,7 @@ end
 for _, case in ipairs {
   { name = "writes", keys = 20, kinds = ALL, undoes = "writes", has_targets = true },
   { name = "writes from a saved log", keys = 12, kinds = PERMANENT, undoes = "writes", saves_log = true },
-  { name = "a move", keys = 30, kinds = ALL, undoes = "move" },
+  { name = "a move", keys = 40, kinds = { "plain", "binary", "ttl", "plain", "flags", "plain" }, undoes = "move" },
   { name = "a move over other keys", keys = 24, kinds = PERMANENT, undoes = "move", has_targets = true },
 } do
   case.command, CASES[#CASES + 1] = "undo", case
