@@ -2,8 +2,8 @@
 
 #include "base/check.h"
 #include "base/encoding.h"
-#include "base/printable.h"
 #include "base/environment.h"
+#include "base/printable.h"
 #include "script/terminal/terminal_guard.h"
 
 #include <histedit.h>
