@@ -3,8 +3,6 @@
  *   is_assignment(text) -> whether a line begins with NAME= or export NAME=
  *   assignments(lines) -> an iterator over the line, the name and the value of each assignment. `lines` is the iterator
  *       of the source */
-#include <strings.h>
-
 #include "script/bindings/lua_values.h"
 #include "script/bindings/transfer/reader.h"
 #include "script/bindings/transfer/transfer.h"
@@ -95,12 +93,13 @@ static bool parse_name(struct bytes text, struct bytes *name, struct bytes *rest
 }
 
 static bool parse_assignment(struct bytes text, struct bytes *name, struct bytes *rest) {
-  const size_t word_bytes = strlen("export");
   text = without_leading_space(text);
   if (parse_name(text, name, rest)) return true;
-  return text.len > word_bytes && strncasecmp((const char *)text.data, "export", word_bytes) == 0 &&
-         is_white_space(text.data[word_bytes]) &&
-         parse_name(without_leading_space(after(text, word_bytes)), name, rest);
+  for (const char *letter = "export"; *letter != '\0'; letter++) { /* in any letter case */
+    if (text.len == 0 || (text.data[0] | 0x20) != *letter) return false;
+    text = after(text, 1);
+  }
+  return text.len > 0 && is_white_space(text.data[0]) && parse_name(without_leading_space(text), name, rest);
 }
 
 /* ---- escapes ---- */
