@@ -117,6 +117,7 @@ function M.run(list)
       :format(node.about.version, version))
   end
   process.preempt_by_timer()
+  node.on_long_list = process.prefer_speed -- such a list needs more memory than this costs
   local to_terminal <const> = is_terminal(STDOUT)
   local session <const> = user_commands.open_session(node, {
     format = given.format, terminal = to_terminal, columns = editline.size(), stderr_terminal = is_terminal(STDERR),

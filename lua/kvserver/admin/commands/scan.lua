@@ -131,7 +131,7 @@ local function visit(pages, each)
 end
 
 --- The function `in_console` of kv.scan.
--- @param node the connection of a console
+-- @param node the connection of a console; its optional function `on_long_list` is called before a second page is kept
 -- @tparam ?string|table what a prefix, or the options
 -- @treturn table|integer the entries; with `each`, their number
 -- @treturn ?string the last key, if `limit` has left out keys
@@ -145,7 +145,12 @@ function M.run(node, what)
   if given.each then
     result, last = visit(M.pages(options, M.reader(node)), given.each)
   else
-    local listing <const> = common.expect(M.all(options, M.reader(node)))
+    local read_page <const>, pages = M.reader(node), 0
+    local listing <const> = common.expect(M.all(options, function(request)
+      pages = pages + 1
+      if pages == 2 and node.on_long_list then node.on_long_list() end
+      return read_page(request)
+    end))
     local order <const> = { columns = M.COLUMNS }
     result, last = setmetatable(listing.entries, order), listing.next
     for _, entry in ipairs(result) do setmetatable(entry, order) end
