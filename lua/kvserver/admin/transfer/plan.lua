@@ -87,25 +87,30 @@ local function consul_operation(write, key)
   return start .. (write.deletes and '"delete-cas"}}' or '"check-index"}}')
 end
 
+local function joined(list, item)
+  if list and item then return list .. "," .. item end
+  return list or item
+end
+
 --- Adds a step with conditions to a lane of the kind "native" or "consul".
 -- @tparam {table,...} writes in their order. Each has the spelling `key`, and the version `modified` that this key must
 --   have (0: missing). With `deletes`, it deletes the key. With `value`, it sets the key, with one of `lease`, `ttl_ms`
 --   and `flags`, as far as the lane can express them. Otherwise it is only a condition. Consul's API also accepts the
 --   deletion of a key that is missing by now, unless such a condition precedes it
 function Lane:step(writes)
-  local conditions <const>, operations <const>, changes <const> = {}, {}, {}
-  for i, write in ipairs(writes) do
+  local operation_of <const> = self.kind == "consul" and consul_operation or native_operation
+  local conditions, operations, changes = nil, nil, nil
+  for _, write in ipairs(writes) do
     local key <const> = json_string(write.key)
-    conditions[i] = ('{"key":%s,"modified":%d}'):format(key, write.modified)
-    operations[#operations + 1] = (self.kind == "consul" and consul_operation or native_operation)(write, key)
+    conditions = joined(conditions, '{"key":' .. key .. ',"modified":' .. write.modified .. "}")
+    operations = joined(operations, operation_of(write, key))
     if write.deletes then
-      changes[#changes + 1] = '"removed",' .. key
+      changes = joined(changes, '"removed",' .. key)
     elseif write.value then
-      changes[#changes + 1] = (write.modified == 0 and '"added",' or '"changed",') .. key
+      changes = joined(changes, (write.modified == 0 and '"added",' or '"changed",') .. key)
     end
   end
-  self:add(("%s\t%s\t%s\n"):format(table.concat(conditions, ","), table.concat(operations, ","),
-    table.concat(changes, ",")))
+  self:add(conditions .. "\t" .. operations .. "\t" .. changes .. "\n")
 end
 
 -- ---- batches ----

@@ -13,6 +13,7 @@ local files = require "kvserver.base.files"
 local job = require "kvserver.admin.transfer.job"
 local json = require "kvserver.json"
 local lookup = require "kvserver.admin.transfer.lookup"
+local past = require "kvserver.admin.transfer.past"
 local saved_changes = require "kvserver.admin.saved_log.changes"
 local saved_state = require "kvserver.admin.saved_log.state"
 local sorter = require "kvserver.admin.transfer.sorter"
@@ -59,21 +60,16 @@ local function add_gap(run, first, last, source, advice)
 end
 
 -- Reads the changes after an index from the node, up to the index `now`.
-local function read_node(run, http, after, now)
+local function read_node(run, node, after, now)
+  local function on_change(index, change) add_change(run, index, change) end
   while after < now do
-    local news <const>, kind, text = http:changes {
-      prefix = run.prefix, after = after, wait_ms = 0, previous = after < run.last or nil,
-    }
-    if news and news.err_code == "compacted" and news.first_index then
-      local last_lost <const> = math.max(news.first_index - 1, after + 1)
-      add_gap(run, after + 1, last_lost, "the node's history", "try another member, or read a saved log with --from")
-      after = last_lost
-    else
-      for _, event in ipairs(common.expect(news, kind, text).events) do
-        for _, change in ipairs(event.changes) do add_change(run, event.index, change) end
-      end
-      after = news.index
+    local what <const> = { prefix = run.prefix, after = after, previous = after < run.last }
+    local reached, first_kept <const> = past.read(node, what, on_change)
+    if not reached then
+      reached = math.max(first_kept - 1, after + 1)
+      add_gap(run, after + 1, reached, "the node's history", "try another member, or read a saved log with --from")
     end
+    after = reached
   end
 end
 
@@ -235,7 +231,7 @@ function M.run(node, entries, options, on_changes)
     first = first, last = last, prefix = prefix, work = work, records = records, values = values, values_bytes = 0,
     overwrites = overwrites, deletions = deletions, count = 0, leased = 0,
   }
-  read_node(run, http, options.from and read_saved(run, options.from, http.last_cluster) or first - 1, now)
+  read_node(run, node, options.from and read_saved(run, options.from, http.last_cluster) or first - 1, now)
   if not run.has_changes then
     errors.raise("not_found", ("no key%s has changed at %s; kvctl history lists the changes"):format(
       prefix ~= "" and " with this prefix" or "", range_text(first, last)))
