@@ -61,7 +61,7 @@ describe("each verb of kvctl", function()
   local function arguments_of(verb, address)
     local special <const> = {
       backup = dir.path .. "/backup", import = dir.path .. "/keys", txn = dir.path .. "/txn", lock = "l -- true",
-      watch = "a", ["member set"] = "n1 --role reader",
+      watch = "a", ["member set"] = "n1 --role reader", copy = "a b", move = "a b", undo = "1",
     }
     local words <const> = {}
     for _, parameter in ipairs(verb.parameters) do

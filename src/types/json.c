@@ -75,16 +75,28 @@ const char *json_kind_name(enum json_kind kind) {
 
 /* ---- messages ---- */
 
-static void count_lines(struct json_reader *reader, size_t end) {
-  for (size_t i = reader->counted; i < end; i++) {
-    if (reader->text.data[i] == '\n') {
-      reader->line++;
-      reader->column = 1;
-    } else if ((reader->text.data[i] & 0xC0) != 0x80) {
-      reader->column++;
-    }
+/* Counts the bytes that are not continuation bytes of UTF-8, eight at a time. */
+static size_t count_characters(const uint8_t *at, const uint8_t *end) {
+  const uint64_t ones = UINT64_C(0x0101010101010101);
+  size_t count = (size_t)(end - at);
+  for (; end - at >= 8; at += 8) {
+    const uint64_t word = le_load(at, 8), continuations = (word >> 7) & ~(word >> 6) & ones;
+    count -= (size_t)(continuations * ones >> 56);
   }
-  if (end > reader->counted) reader->counted = end;
+  for (; at < end; at++)
+    count -= (*at & 0xC0) == 0x80;
+  return count;
+}
+
+static void count_lines(struct json_reader *reader, size_t end) {
+  if (end <= reader->counted) return;
+  const uint8_t *at = reader->text.data + reader->counted, *stop = reader->text.data + end;
+  for (const uint8_t *found; (found = memchr(at, '\n', (size_t)(stop - at))) != NULL; at = found + 1) {
+    reader->line++;
+    reader->column = 1;
+  }
+  reader->column += count_characters(at, stop);
+  reader->counted = end;
 }
 
 static bool fail_at(struct json_reader *reader, size_t offset, const char *what) {

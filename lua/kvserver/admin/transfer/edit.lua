@@ -76,10 +76,10 @@ end
 function M.run(node, key)
   local is_key <const>, problem <const> = types.unspell_key(key)
   if not is_key then error("key: " .. problem, 0) end
-  local editor <const> = find_editor()
   local work <close> = job.open(node, "edit")
   local entry <const> = lookup.one(work.to, key)
   work:check_right(key, entry.lease)
+  local editor <const> = find_editor()
   local directory <const> = files.make_temporary "edit"
   local path <const> = ("%s/%s"):format(directory, file_name(key))
   local has_started, has_ended = false, false
