@@ -178,6 +178,13 @@ describe("kv.copy and kv.move #long", function()
     assert.equal(10, w:run("kv.move", "a/", "b/", PREFIX).removed)
   end)
 
+  it("keep the flags of a value that a transaction of Consul's API cannot read", function()
+    local w <close> = world { max_value_bytes = 10 << 20, max_body_bytes = 20 << 20 }
+    w:put_flagged("a", ("v"):rep(9 << 20), 7)
+    w:run("kv.move", "a", "b")
+    assert.equal("7", w:flags "b")
+  end)
+
   it("keep flags beside leases", function()
     local w <close> = world()
     w:put_flagged("a/flags", "1", 7)

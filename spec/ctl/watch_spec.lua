@@ -10,6 +10,7 @@ local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
+local sessions = require "kvserver.tools.console.session"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -47,6 +48,27 @@ describe("the loop of src/manual/recipes.md", function()
     assert.equal("port=1", dir:read "app.conf")
     assert(c:put("config/app", "port=2").ok)
     wait_until(function() return dir:read "app.conf" == "port=2" end)
+  end)
+end)
+
+describe("the output of kvctl watch", function()
+  it("has one header in CSV, and is written in whole lines that a pipe takes at once", function()
+    local node <close> = http.node()
+    local c <close> = client.connect(node:url(), { timeout_ms = TIMEOUT_MS })
+    local entries <const>, writes <const>, write <const> = {}, {}, sessions.write
+    for i = 1, 300 do entries[i] = { key = "k" .. i, value = ("v"):rep(50) } end
+    assert(c:mput(entries).ok)
+    local _ <close> = setmetatable({}, { __close = function() sessions.write = write end })
+    function sessions.write(_, text)
+      writes[#writes + 1] = text
+      if #writes == 1 then assert(c:put("k", "later").ok) end -- it needs another response
+    end
+    assert.equal(0, (ctl.execute(assert(ctl.read {
+      "watch", "--prefix", "k", "--after", "1", "--count", "301", "-o", "csv", "--endpoints", node:url(),
+    }))))
+    for _, text in ipairs(writes) do assert.is_true(#text <= 4096 and text:sub(-1) == "\n") end
+    local _, lines <const> = table.concat(writes):gsub("\n", "")
+    assert.equal(302, lines)
   end)
 end)
 

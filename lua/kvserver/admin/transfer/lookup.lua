@@ -23,6 +23,7 @@ local M = {}
 
 local KEYS_MAX <const> = 1000 -- per request
 local KEY_BYTES_MAX <const> = 1 << 16 -- of all keys of a request together
+local LARGE_BYTES <const> = 1 << 20
 local CONSUL_OPERATIONS_MAX <const> = 128
 
 local function body_of(response)
@@ -58,7 +59,9 @@ local function add_marks(to, keys, first, entries)
   for i, entry in ipairs(entries) do
     local key <const> = keys[first + i - 1]
     if entry.value and spelling.bytes(key) == key then -- Consul's API cannot write a binary key
-      reads[#reads + 1] = '{"KV":{"Verb":"get-or-empty","Key":' .. types.json_string(key) .. "}}"
+      -- A transaction cannot return the largest values. A check leaves the value out, but fails after a write.
+      local verb <const> = #entry.value > LARGE_BYTES and '"check-index","Index":' .. entry.modified or '"get-or-empty"'
+      reads[#reads + 1] = '{"KV":{"Verb":' .. verb .. ',"Key":' .. types.json_string(key) .. "}}"
       wanted[#wanted + 1] = entry
     end
   end

@@ -12,6 +12,7 @@ local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local targets = require "kvserver.client.targets"
+local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local values = require "kvserver.base.values"
@@ -20,6 +21,7 @@ local expect <const> = common.expect
 
 local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environment variable
 local KILL_AFTER_MS <const> = 5000 -- for a command that runs when kvctl must end
+local PIPE_BYTES <const> = 4096 -- PIPE_BUF: a pipe takes a write of up to this size whole, or not at all
 local PAGE_KEYS <const> = 1000
 local COLUMNS <const> = { "index", "op", "key", "value", "reason" }
 local WITH_PREVIOUS <const> = { "index", "op", "key", "value", "reason", "previous" }
@@ -69,7 +71,7 @@ end
 -- ---- the output ----
 
 -- Prints changes, or runs the command for them. With --settle, `add` collects a burst, and `flush` passes it on.
--- `print` writes the changes of a whole response at once.
+-- `print` formats the changes of a whole response at once.
 -- `failed` is the change with the lowest index whose command has failed. `is_listing` is true during the keys of --now.
 local Output = {}
 Output.__index = Output
@@ -103,12 +105,28 @@ function Output:emit(change)
   self.unprinted[#self.unprinted + 1] = change
 end
 
+-- Writes whole lines, so that neither a signal nor another writer of the same pipe cuts one.
+local function write_lines(shell, text)
+  local first = 1
+  while first <= #text do
+    local last = text:find("\n", first, true)
+    while last < #text do
+      local following <const> = text:find("\n", last + 1, true)
+      if following - first >= PIPE_BYTES then break end
+      last = following
+    end
+    shell:write(text:sub(first, last))
+    if program.is_interrupted() then task.yield() end
+    first = last + 1
+  end
+end
+
 function Output:print()
   local changes <const>, format <const> = self.unprinted, self.shell.format
   if not changes[1] then return end
   local header <const> = format == "csv" and not self.has_header and table.concat(self.columns, ",") .. "\n" or ""
   self.unprinted, self.has_header = {}, true
-  self.shell:write(header .. common.change_lines(format, changes, self.columns))
+  write_lines(self.shell, header .. common.change_lines(format, changes, self.columns))
 end
 
 function Output:add(change, index)
@@ -167,7 +185,6 @@ local function run(shell, call)
     shell = shell, command = call.command, settle_ms = given.settle and texts.ms(given.settle), burst = {}, added = 0,
     columns = what.previous and WITH_PREVIOUS or COLUMNS, unprinted = {},
   }, Output)
-  common.prefer_speed()
   local first_page <const> = given.now and read_page(http, what)
   if first_page then what.after = first_page.index end
   targets.all(http) -- the watch copies the addresses
