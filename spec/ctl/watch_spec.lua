@@ -52,11 +52,11 @@ describe("the loop of src/manual/recipes.md", function()
 end)
 
 describe("the output of kvctl watch", function()
-  it("has one header in CSV, and is written in whole lines that a pipe takes at once", function()
+  it("has one header in CSV, and is written in whole records that a pipe takes at once", function()
     local node <close> = http.node()
     local c <close> = client.connect(node:url(), { timeout_ms = TIMEOUT_MS })
     local entries <const>, writes <const>, write <const> = {}, {}, sessions.write
-    for i = 1, 300 do entries[i] = { key = "k" .. i, value = ("v"):rep(50) } end
+    for i = 1, 300 do entries[i] = { key = "k" .. i, value = ('v"\n'):rep(20) } end
     assert(c:mput(entries).ok)
     local _ <close> = setmetatable({}, { __close = function() sessions.write = write end })
     function sessions.write(_, text)
@@ -66,9 +66,9 @@ describe("the output of kvctl watch", function()
     assert.equal(0, (ctl.execute(assert(ctl.read {
       "watch", "--prefix", "k", "--after", "1", "--count", "301", "-o", "csv", "--endpoints", node:url(),
     }))))
-    for _, text in ipairs(writes) do assert.is_true(#text <= 4096 and text:sub(-1) == "\n") end
+    for _, text in ipairs(writes) do assert.is_true(#text <= 4096 and text:sub(-2) == ",\n") end
     local _, lines <const> = table.concat(writes):gsub("\n", "")
-    assert.equal(302, lines)
+    assert.equal(1 + 300 * 21 + 1, lines)
   end)
 end)
 

@@ -105,20 +105,33 @@ function Output:emit(change)
   self.unprinted[#self.unprinted + 1] = change
 end
 
--- Writes whole lines, so that neither a signal nor another writer of the same pipe cuts one.
-local function write_lines(shell, text)
-  local first = 1
-  while first <= #text do
-    local last = text:find("\n", first, true)
-    while last < #text do
-      local following <const> = text:find("\n", last + 1, true)
-      if following - first >= PIPE_BYTES then break end
-      last = following
+-- Returns a function that gives the position of the line end of each further record. In CSV, a quoted cell can have
+-- line ends, too.
+local function record_ends(text, is_csv)
+  local stop, quote = 0, is_csv and text:find('"', 1, true)
+  return function()
+    stop = text:find("\n", stop + 1, true)
+    while stop and quote and quote < stop do
+      local closing <const> = text:find('"', quote + 1, true)
+      if closing > stop then stop = text:find("\n", closing, true) end
+      quote = text:find('"', closing + 1, true)
     end
-    shell:write(text:sub(first, last))
-    if program.is_interrupted() then task.yield() end
-    first = last + 1
+    return stop
   end
+end
+
+-- Writes whole records, so that neither a signal nor another writer of the same pipe cuts one.
+local function write_records(shell, text)
+  local first, last = 1, 0
+  for stop in record_ends(text, shell.format == "csv") do
+    if stop - first >= PIPE_BYTES and last >= first then
+      shell:write(text:sub(first, last))
+      if program.is_interrupted() then task.yield() end
+      first = last + 1
+    end
+    last = stop
+  end
+  shell:write(text:sub(first))
 end
 
 function Output:print()
@@ -126,7 +139,7 @@ function Output:print()
   if not changes[1] then return end
   local header <const> = format == "csv" and not self.has_header and table.concat(self.columns, ",") .. "\n" or ""
   self.unprinted, self.has_header = {}, true
-  write_lines(self.shell, header .. common.change_lines(format, changes, self.columns))
+  write_records(self.shell, header .. common.change_lines(format, changes, self.columns))
 end
 
 function Output:add(change, index)

@@ -3,6 +3,7 @@
  *
  *   key_lines(records)      -> the `key`; as a JSON string if it has a line end
  *   value_lines(records)    -> `key = value`, safe for a terminal
+ *   word_lines(list, words) -> `list` has names and keys in turn; writes `words[name]` and the key, safe for a terminal
  *   change_lines(changes)   -> the `label`, or else the `index`, and the text of the change, safe for a terminal
  *   change_text(change)     -> only this text, such as "put colour = red (was blue)". Nothing in it is converted */
 #include <lauxlib.h>
@@ -63,6 +64,23 @@ static int write_value_lines(lua_State *L) {
   return view_return_text(L, out);
 }
 
+static int write_word_lines(lua_State *L) {
+  luaL_checktype(L, 1, LUA_TTABLE);
+  luaL_checktype(L, 2, LUA_TTABLE);
+  struct buffer *out = lua_buffer_push(L), *word = lua_buffer_push(L);
+  for (lua_Integer i = 1; lua_rawgeti(L, 1, i) == LUA_TSTRING; i += 2, lua_pop(L, 2)) {
+    lua_rawget(L, 2);
+    lua_rawgeti(L, 1, i + 1);
+    buffer_append_bytes(out, lua_check_bytes(L, -2));
+    buffer_append_byte(out, ' ');
+    buffer_clear(word);
+    write_word(lua_check_bytes(L, -1), word);
+    printable_append(out, buffer_view(word), PRINTABLE_ONE_LINE);
+    buffer_append_byte(out, '\n');
+  }
+  return view_return_text(L, out);
+}
+
 /* Describes the change at the top of the stack. */
 static void write_change(lua_State *L, struct bytes key, struct buffer *out) {
   buffer_append_bytes(out, field_of(L, "op"));
@@ -116,6 +134,7 @@ static int write_change_lines(lua_State *L) {
 void lua_views_add_lines(lua_State *L) {
   static const luaL_Reg functions[] = {{"key_lines", write_key_lines},
                                        {"value_lines", write_value_lines},
+                                       {"word_lines", write_word_lines},
                                        {"change_lines", write_change_lines},
                                        {"change_text", write_change_text},
                                        {NULL, NULL}};
