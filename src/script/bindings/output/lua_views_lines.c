@@ -132,11 +132,8 @@ static int write_change_lines(lua_State *L) {
 }
 
 void lua_views_add_lines(lua_State *L) {
-  static const luaL_Reg functions[] = {{"key_lines", write_key_lines},
-                                       {"value_lines", write_value_lines},
-                                       {"word_lines", write_word_lines},
-                                       {"change_lines", write_change_lines},
-                                       {"change_text", write_change_text},
-                                       {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"key_lines", write_key_lines},     {"value_lines", write_value_lines},
+                                       {"word_lines", write_word_lines},   {"change_lines", write_change_lines},
+                                       {"change_text", write_change_text}, {NULL, NULL}};
   luaL_setfuncs(L, functions, 0);
 }
