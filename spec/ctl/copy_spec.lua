@@ -4,6 +4,7 @@ local report = require "kvserver.admin.commands.report"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
 local world = require("spec.support.transfer_world").open
 
 local PREFIX <const>, OVERWRITE <const> = { prefix = true }, { prefix = true, overwrite = true }
@@ -251,7 +252,7 @@ describe("kv.copy #long", function()
   it("does not bring back a key that has expired meanwhile", function()
     local w <close> = world()
     w:run("kv.put", "a", "1", { ttl = "1s" })
-    task.sleep(700) -- less is left than the shortest TTL
+    wait_until(function() return w.node:http():get("a").expires_in_ms < 500 end) -- less than the shortest TTL
     w:before_write(function() task.sleep(3000) end)
     assert.matches('has changed "a" meanwhile', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
     assert.same({}, w:keys())

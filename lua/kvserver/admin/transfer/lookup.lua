@@ -47,7 +47,8 @@ local function read_values(to, keys, first, count_max)
   local entries <const> = {}
   for i, result in ipairs(body.results) do
     if result.omitted then break end
-    entries[i] = { modified = result.modified, lease = result.lease, ttl_ms = result.expires_in_ms }
+    local ttl_ms <const> = result.lease and (result.expires_in_ms or 0) -- a result leaves out a time of 0
+    entries[i] = { modified = result.modified, lease = result.lease, ttl_ms = ttl_ms }
     if result.modified > 0 then entries[i].value = result.value or types.base64_decode(result.value_base64) end
   end
   return entries
