@@ -166,7 +166,7 @@ end
 it("the examples of http-api.md run with TLS and a token", function()
   local site <close> = clients.site { secure = "fruit/" }
   local env <const> = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = "certs/ca.pem", KVSERVER_TOKEN = site.token }
-  local _, python <const>, javascript <const> = table.unpack(clients.manual("From a program", "http-api"))
+  local _, python <const>, javascript <const> = table.unpack(clients.manual("From a program", "../http-api"))
   env.PYTHONPATH = uv.cwd() .. "/scenarios/clients"
   assert.equal("['red', 'apple,', 'green']", site:run({ "/usr/bin/python3", "-B", "-c", python }, { env = env }))
   site.home:write("kvclient.mjs", directory.read_file "scenarios/clients/kvclient.mjs")

@@ -44,14 +44,11 @@ end
 -- environment of the commands.
 local PREPARE <const> = {
   ["src/manual/console.md"] = function(dir)
-    local node <const> = node_with_greeting(dir, "kvdata")
-    return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
-  end,
-  ["src/manual/reference/admin-socket.md"] = function(dir)
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
-    return node_with_greeting(dir, "kvdata")
+    local node <const> = node_with_greeting(dir, "kvdata")
+    return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
   end,
   ["src/manual/reference/data-directory.md"] = function(dir)
     -- On a busy machine, the alarm that limits a stop could end the node before it has sealed its log.

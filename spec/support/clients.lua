@@ -27,10 +27,10 @@ local LOG_TAIL_BYTES <const> = 3000
 
 --- Returns the code blocks below a heading of the manual.
 -- @tparam string heading
--- @tparam[opt="consul"] string page
+-- @tparam[opt="consul"] string page the path from src/manual/reference, without ".md"
 -- @treturn {string,...} the text of each block
 function M.manual(heading, page)
-  local text <const> = examples.open(("src/manual/%s.md"):format(page or "consul")).text
+  local text <const> = examples.open(("src/manual/reference/%s.md"):format(page or "consul")).text
   local _, start = text:find("# " .. heading .. "\n", 1, true)
   local blocks <const> = {}
   for block in text:sub((assert(start, heading))):gsub("\n##+ .*$", ""):gmatch "```%l+\n(.-)```" do

@@ -1,5 +1,6 @@
-/* The operands and results of the commands for Consul's API (src/manual/consul.md): sessions, and transactions on keys
- * that have flags and holders. They need the command level SESSIONS_LEVEL. Any thread may call these functions.
+/* The operands and results of the commands for Consul's API (src/manual/reference/consul.md): sessions, and
+ * transactions on keys that have flags and holders. They need the command level SESSIONS_LEVEL. Any thread may call
+ * these functions.
  *
  * Encodings, little endian:
  *   session    16 bytes id   u64 created   u64 deadline_ms   u64 owner   u32 ttl_ms   u64 delay_ms   u8 deletes_keys

@@ -1,5 +1,5 @@
-/* The operand and the result of OP_ETCD_TXN, the command for all writes of etcd's API (src/manual/etcd.md). Any thread
- * may call these functions.
+/* The operand and the result of OP_ETCD_TXN, the command for all writes of etcd's API (src/manual/reference/etcd.md).
+ * Any thread may call these functions.
  *
  * The command only compares and writes. The node that answers the client does the reads of the transaction afterwards
  * (kvsm_view_take_before), so a large read delays no other command.

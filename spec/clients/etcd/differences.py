@@ -1,4 +1,4 @@
-"""The deliberate differences from etcd 3.4 and 3.5 that compare.py meets. src/manual/etcd.md lists them too."""
+"""The deliberate differences from etcd 3.4 and 3.5 that compare.py meets. src/manual/reference/etcd.md lists them."""
 import copy
 import itertools
 

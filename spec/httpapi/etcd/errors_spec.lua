@@ -4,7 +4,7 @@ local etcd = require "spec.support.etcd"
 local grpc = require "spec.support.grpc"
 local sim_worlds = require "spec.support.sim_worlds"
 
-local PAGE <const> = directory.read_file "src/manual/reference/etcd-errors.md"
+local PAGE <const> = directory.read_file "src/manual/reference/etcd.md"
 local PUT <const>, RANGE <const>, WATCH <const> = "KV/Put", "KV/Range", "Watch/Watch"
 local KEY <const> = "app/a"
 local TOKENS <const> = { tokens = true }

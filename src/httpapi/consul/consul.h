@@ -1,5 +1,5 @@
-/* Consul's API for keys, sessions and transactions (src/manual/consul.md), on the same keys as the native API. Only
- * the loop thread may use this module.
+/* Consul's API for keys, sessions and transactions (src/manual/reference/consul.md), on the same keys as the native
+ * API. Only the loop thread may use this module.
  *
  * Its routes pass the same admission as all others. They differ from the native routes in what Consul's clients expect:
  *   - The query has Consul's parameters (query.c).

@@ -1,5 +1,5 @@
-/* etcd's v3 API (src/manual/etcd.md), on the same keys and leases as the native API. Only the loop thread may use this
- * module.
+/* etcd's v3 API (src/manual/reference/etcd.md), on the same keys and leases as the native API. Only the loop thread may
+ * use this module.
  *
  * Its routes pass the same admission as all others. A call is a row in table.c, with the types of its messages. The
  * functions of the routes read and write protobuf; input.c and output.c translate for the client. A revision is a log

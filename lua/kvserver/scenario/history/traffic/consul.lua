@@ -1,5 +1,5 @@
---- Describes the requests and responses of Consul's API (src/manual/consul.md) for kvserver.scenario.history.traffic,
--- which also defines the two functions of this module.
+--- Describes the requests and responses of Consul's API (src/manual/reference/consul.md) for
+-- kvserver.scenario.history.traffic, which also defines the two functions of this module.
 --
 -- The history has no version for a write of this API, because a write that changes nothing keeps the old version.
 local errors = require "kvserver.errors"

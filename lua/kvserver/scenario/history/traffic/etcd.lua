@@ -1,5 +1,5 @@
---- Describes the calls of etcd's API (src/manual/etcd.md) for kvserver.scenario.history.traffic, which also defines the
--- two functions of this module.
+--- Describes the calls of etcd's API (src/manual/reference/etcd.md) for kvserver.scenario.history.traffic, which also
+-- defines the two functions of this module.
 local http = require "kvserver.scenario.history.traffic.http"
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
