@@ -8,7 +8,7 @@ local walk = require "spec.lint.walk"
 
 -- The Lua pattern of a protocol's names, in lower case, and its folder.
 local PROTOCOLS <const> = {
-  { pattern = "native_", folder = "httpapi/routes/" },
+  { pattern = "native_", folder = "httpapi/native/" },
   { pattern = "consul", folder = "httpapi/consul/" },
   { pattern = "etcd", folder = "httpapi/etcd/" },
 }

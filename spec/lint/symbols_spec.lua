@@ -79,9 +79,9 @@ describe("the lint for the symbols that cross between parts #long", function()
         .. "raft/a.o: rule 1: Raft uses writer_bytes of writer/writer.o\n" },
     { "lets HTTP use DistributedKV, tokens and views", "httpapi/a.c",
       { "dkv_write", "kvsm_view_get", "tokens_find" }, "" },
-    { "reports Raft and the writer in HTTP", "httpapi/routes/a.c", { "raft_node_turn", "writer_bytes" },
-      "httpapi/routes/a.o: rule 2: HTTP uses raft_node_turn of raft/node.o\n"
-        .. "httpapi/routes/a.o: rule 2: HTTP uses writer_bytes of writer/writer.o\n" },
+    { "reports Raft and the writer in HTTP", "httpapi/native/a.c", { "raft_node_turn", "writer_bytes" },
+      "httpapi/native/a.o: rule 2: HTTP uses raft_node_turn of raft/node.o\n"
+        .. "httpapi/native/a.o: rule 2: HTTP uses writer_bytes of writer/writer.o\n" },
     { "reports a function in HTTP that takes the live state machine", "httpapi/a.c", { "kvsm_get" },
       "httpapi/a.o: rule 2: HTTP uses kvsm_get, which takes the live state machine\n" },
     { "lets the writer use the state machine, tokens and Raft", "writer/a.c",

@@ -31,7 +31,7 @@ describe("the manual on monitoring", function()
     local listed, given = {}, {}
     local section <const> = page("troubleshooting.md"):section "A node is not ready"
     for reason in section:gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
-    for _, path in ipairs { "src/raft/health/status.c", "src/httpapi/routes/node.c" } do
+    for _, path in ipairs { "src/raft/health/status.c", "src/httpapi/native/node.c" } do
       local file <close> = assert(io.open(path))
       for reason in file:read("a"):gmatch 'struct raft_unready [%w_]+ = {%s*"([%w_]+)"' do given[reason] = true end
     end

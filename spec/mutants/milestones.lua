@@ -22,7 +22,7 @@ local PLAIN_RAFT <const> = {
   edits_of "no-pre-vote", edits_of "leader-never-steps-down",
   { { CORE .. "raft.c", "  if (ignored) return false;\n", "  (void)ignored;\n" } },
   { { "src/raft/health/digests.c", "  if (theirs->index == 0 || ", "  if (theirs != NULL || " } },
-  { { "src/httpapi/routes/node.c", [[\"digest_version\":", KVSM]], [[\"unused\":", KVSM]] } },
+  { { "src/httpapi/native/node.c", [[\"digest_version\":", KVSM]], [[\"unused\":", KVSM]] } },
 }
 
 -- A student's follower does not notice that its leader lacks committed entries. Ours would refuse such a leader.

@@ -2,7 +2,7 @@
 #include "httpapi/consul/consul.h"
 #include "httpapi/etcd/etcd.h"
 #include "httpapi/internal.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 
 const struct dialect *const api_dialects[] = {&native_dialect, &consul_dialect, &etcd_dialect, NULL};
 

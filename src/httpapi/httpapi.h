@@ -1,14 +1,14 @@
 /* The HTTP API of a node (src/manual/http-api.md). It uses DistributedKV, but never Raft, sockets or files directly.
  * Only the loop thread may use it.
  *
- * Every request passes admission.c, which does what the row of its route and the dialect of this row declare. The
+ * Every request passes dispatch.c, which does what the row of its route and the dialect of this row declare. The
  * folders are layers, lowest first:
  *   - request/: the types of requests, routes and dialects; the responses with errors
  *   - access/:  the token, its rights, and whether the state is new enough
  *   - input/:   the parameters and fields that a row declares, and the input that it does not declare
  *   - calls/:   reads and writes that wait for DistributedKV or for another member
  *   - watch/:   responses that wait for changes of keys
- *   - one folder per dialect, with its routes. routes/ is the native one; dialects.c lists all. */
+ *   - one folder per dialect, with its routes: native/, consul/ and etcd/. dialects.c lists them. */
 #ifndef KV_HTTPAPI_HTTPAPI_H
 #define KV_HTTPAPI_HTTPAPI_H
 

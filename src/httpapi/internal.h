@@ -8,7 +8,7 @@
 extern const struct dialect *const api_dialects[];
 extern const struct route_table *const api_route_tables[];
 
-/* admission.c: sets api->admit_again, and the members of api->handler that lead a request to its route. */
-void admission_init(struct httpapi *api);
+/* dispatch.c: sets api->admit_again, and the members of api->handler that lead a request to its route. */
+void dispatch_init(struct httpapi *api);
 
 #endif

@@ -27,7 +27,7 @@ return {
   bug("gate-stale-after-restart", "a stale read of Consul's API accepts a node that has not caught up", "missing key",
     { GATE, AGE, "age_ms > need.age_ms_max && need.age_ms_max != GATE_ANY_AGE_MS &&" }),
   bug("gate-stale-at-empty-node", "a node that has not caught up answers a stale read with 404", "missing key",
-    { "src/httpapi/routes/read.c", "params->min_index == 0", "params->min_index == UINT64_MAX" }),
+    { "src/httpapi/native/read.c", "params->min_index == 0", "params->min_index == UINT64_MAX" }),
   bug("gate-ignores-max-stale", "a read with max_stale gets an older state", "old state",
     { GATE, AGE, "age_ms == RAFT_AGE_UNKNOWN &&" }),
   bug("gate-age-of-heartbeat", "a follower with a full disk reports the age of its last heartbeat", "old state",

@@ -25,7 +25,7 @@ return {
     name = "removal-reported-early", seen = SEEN,
     bug = "the leader reports the removal of a token while followers still accept the token",
     expect = { "tokens" },
-    edits = { { "src/httpapi/routes/tokens.c", "TRUST_TOKENS_MS + TRUST_MARGIN_MS", "0" } },
+    edits = { { "src/httpapi/native/tokens.c", "TRUST_TOKENS_MS + TRUST_MARGIN_MS", "0" } },
   },
   {
     name = "write-after-token-removal", seen = SEEN, spec = API_SPEC,
@@ -49,7 +49,7 @@ return {
     name = "membership-confirmed-by-old-leader", seen = SEEN, spec = "spec/sim/server_spec.lua",
     bug = "a leader that is cut off says that a node is a member",
     expect = { "sends its log to a new node, but does not confirm that a node is a member" },
-    edits = { { "src/httpapi/routes/cluster.c", "if (is_new || trust", "if (is_new || members != NULL || trust" } },
+    edits = { { "src/httpapi/native/cluster.c", "if (is_new || trust", "if (is_new || members != NULL || trust" } },
   },
   {
     name = "short-backup", seen = SEEN,
@@ -61,7 +61,7 @@ return {
     name = "lease-404-from-old-state", seen = SEEN,
     bug = "a restarted node says that a lease does not exist before it has applied its log",
     expect = { "old state" },
-    edits = { { "src/httpapi/routes/table.c", "WHOLE, route_lease_get", "POLICY, route_lease_get" } },
+    edits = { { "src/httpapi/native/table.c", "WHOLE, route_lease_get", "POLICY, route_lease_get" } },
   },
   {
     name = "heartbeats-count-as-following", seen = SEEN,
@@ -86,7 +86,7 @@ return {
     bug = "a node executes a request that is meant for another cluster",
     expect = { "answers" },
     edits = {
-      { "src/httpapi/admission.c", "!http_bytes_equal(request->http->headers[i].value, own)", "own.len == 0" },
+      { "src/httpapi/dispatch.c", "!http_bytes_equal(request->http->headers[i].value, own)", "own.len == 0" },
     },
   },
 }

@@ -114,7 +114,7 @@ void http_buffers_sweep(void *context) {
     measure(connection);
     report(connection);
     if (has_stopped_reading(connection, now)) {
-      http_admission_drop(connection);
+      http_acceptor_drop(connection);
       cuts++;
     } else if (needs_visits(connection)) {
       list_push_back(&server->buffered, &connection->buffers.link);

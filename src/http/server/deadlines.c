@@ -66,7 +66,7 @@ void http_deadlines_scan(struct http_server *server, uint64_t now) {
     bool is_late = connection->handshake_until_ms <= now;
     if (is_late) connection->handshake_until_ms = UINT64_MAX;
     if (!keeps_up(connection, now) || (is_late && io_tcp_in_handshake(connection->tcp))) {
-      http_admission_drop(connection);
+      http_acceptor_drop(connection);
       continue;
     }
     if (http_connection_deadline_ms(connection->http) <= now) {

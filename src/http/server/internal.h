@@ -103,28 +103,28 @@ void http_server_mark_ready(struct connection *connection);
 /* The callback for http_connection_on_ready. */
 void http_server_on_response(void *context);
 
-/* ---- admission.c ---- */
+/* ---- acceptor.c ---- */
 
-void http_admission_accept(void *context, struct io_tcp *tcp);
+void http_acceptor_accept(void *context, struct io_tcp *tcp);
 /* Counts the memory that the connection needs itself. */
-void http_admission_count(struct connection *connection);
+void http_acceptor_count(struct connection *connection);
 /* Checks the memory again at the first bytes, because only these show what a connection will cost. Returns false if it
  * has freed the connection. */
-bool http_admission_confirm(struct connection *connection);
+bool http_acceptor_confirm(struct connection *connection);
 /* Responds to a client that cannot be served, and closes the socket. */
-void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
-                           const char *text, bool head_only);
+void http_acceptor_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
+                          const char *text, bool head_only);
 /* Frees a connection whose socket is closed. */
-void http_admission_free(struct connection *connection);
+void http_acceptor_free(struct connection *connection);
 /* Closes the socket at once, and frees the connection. */
-void http_admission_cut(struct connection *connection);
-/* Like http_admission_cut, but also discards the unread output in the kernel. */
-void http_admission_drop(struct connection *connection);
+void http_acceptor_cut(struct connection *connection);
+/* Like http_acceptor_cut, but also discards the unread output in the kernel. */
+void http_acceptor_drop(struct connection *connection);
 /* Disconnects the clients that use the most memory, until the total is within the memory limit. Such clients usually
  * pipeline many requests, or do not read their responses. */
-void http_admission_free_memory(struct http_server *server);
+void http_acceptor_free_memory(struct http_server *server);
 /* Disconnects the clients beyond `connections_max`, preferably idle ones. */
-void http_admission_cut_excess(struct http_server *server);
+void http_acceptor_cut_excess(struct http_server *server);
 
 /* ---- buffers.c ---- */
 

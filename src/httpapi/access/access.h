@@ -10,7 +10,10 @@
  * Without --tokens, every request has all rights.
  *
  * The column `access` of the table of routes says what a route needs. The node that answers the request checks the
- * rights. */
+ * rights.
+ *
+ * access.c finds the identity, route_rights.c checks the right to a route, key_rights.c the rights to keys and leases,
+ * and pass.c checks rights again after the request was freed. */
 #ifndef KV_HTTPAPI_ACCESS_ACCESS_H
 #define KV_HTTPAPI_ACCESS_ACCESS_H
 

@@ -34,7 +34,7 @@ bool input_judge(const struct request *request, const struct json_shape *shape, 
 
 struct param_row {
   const char *name; /* NULL: the parameter is in the path. The name of a header begins with a capital letter. */
-  const char *type; /* the type in GET /openapi.json; see routes/openapi.c */
+  const char *type; /* the type in GET /openapi.json; see native/openapi.c */
   /* Reads and checks the value. NULL: the function of an earlier row reads this parameter, too, or the route does. */
   bool (*read)(struct request *request);
   const char *help;

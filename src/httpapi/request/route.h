@@ -1,4 +1,4 @@
-/* The row of a route declares what the admission (admission.c) does with a request before the route's function runs.
+/* The row of a route declares what the admission (dispatch.c) does with a request before the route's function runs.
  *
  * If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD. A row
  * with a path parameter, such as {key}, matches every path that begins with the text before the parameter.
@@ -142,7 +142,7 @@ struct route {
   const char *instead_of_ttl; /* the advice for a client that sends a TTL or a lease, which the route does not take */
   const char *instead_of_unknown; /* the advice for any other name that the route does not take; NULL: the usual one */
   bool takes_any_input;           /* probes and links often carry parameters for other programs */
-  const char *answer; /* the media type of the response, or the fields of its JSON object (see routes/openapi.c) */
+  const char *answer; /* the media type of the response, or the fields of its JSON object (see native/openapi.c) */
   /* Further statuses, response headers and media types, separated by spaces. openapi.c derives the usual ones. */
   const char *sends;
   /* The body decides whether a request writes. So a follower decodes it before it forwards the request. */

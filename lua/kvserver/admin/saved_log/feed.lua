@@ -1,4 +1,4 @@
---- Reads the log of a cluster with GET /backup/log. src/httpapi/routes/backup_log.c describes the response.
+--- Reads the log of a cluster with GET /backup/log. src/httpapi/native/backup_log.c describes the response.
 --
 --     local source <close> = feed.open(node)
 --     local reply <const> = source:read(position.index)

@@ -1,5 +1,5 @@
 /* kvserver.replica: a bare state machine that applies the entries of a saved log to a backup. It has no clock, so no
- * lease expires during a replay. `entries` are encoded as in httpapi/routes/backup_log.c.
+ * lease expires during a replay. `entries` are encoded as in httpapi/native/backup_log.c.
  *
  *   local r <close> = replica.new([key, is_prefix])   with arguments, `apply` can list the changes of these keys
  *   r:load(path) -> true | nil, status, message       reads a backup (server/backup_file.h)

@@ -7,7 +7,7 @@
 #include "httpapi/access/trust.h"
 #include "httpapi/calls/backup.h"
 #include "httpapi/calls/leader.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "types/json.h"
 
 #include <inttypes.h>

@@ -13,7 +13,7 @@
  *   name#|        the type, or null
  *   ~name         the field can be absent
  * route.answer lists the fields besides `ok`. It can also be a media type, or a type without a name (":Status"). */
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "types/json_object.h"
 
 #define COUNT(array) (sizeof(array) / sizeof *(array))

@@ -17,7 +17,7 @@
 #include "base/time_units.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trace.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 
 enum {
   BODY_VERSION = 1,

@@ -2,7 +2,7 @@
  * it. */
 #include "ui/ui.h"
 #include "http/negotiation.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 
 /* These headers prevent the browser from loading anything from other hosts, running inline scripts, or showing the page
  * in a frame. So inline JavaScript in a value does not run, even if a bug inserts the value as HTML. */

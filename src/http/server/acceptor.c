@@ -8,7 +8,7 @@
 
 enum { CANDIDATES = 64 }; /* number of connections that are compared to find one to disconnect */
 
-void http_admission_count(struct connection *connection) {
+void http_acceptor_count(struct connection *connection) {
   size_t bytes = sizeof *connection + io_tcp_memory(connection->tcp) + http_connection_own_memory(connection->http);
   if (bytes < HTTP_CONNECTION_BYTES) bytes = HTTP_CONNECTION_BYTES;
   if (connection->refusal != 0) bytes = 0; /* the reserve has its own limit */
@@ -33,7 +33,7 @@ void http_server_afford(struct http_server *server, size_t admitted_bytes, size_
   server->usage->connections_max = count_affordable(server, server->connections_shared);
 }
 
-void http_admission_free(struct connection *connection) {
+void http_acceptor_free(struct connection *connection) {
   http_buffers_forget(connection);
   connection->server->own_bytes -= connection->own_bytes;
   list_remove(&connection->link);
@@ -48,18 +48,18 @@ void http_admission_free(struct connection *connection) {
   free(connection);
 }
 
-void http_admission_cut(struct connection *connection) {
+void http_acceptor_cut(struct connection *connection) {
   io_tcp_close(connection->tcp);
-  http_admission_free(connection);
+  http_acceptor_free(connection);
 }
 
-void http_admission_drop(struct connection *connection) {
+void http_acceptor_drop(struct connection *connection) {
   (http_connection_unread(connection->http) > 0 ? io_tcp_reset : io_tcp_close)(connection->tcp);
-  http_admission_free(connection);
+  http_acceptor_free(connection);
 }
 
-void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
-                           const char *text, bool head_only) {
+void http_acceptor_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
+                          const char *text, bool head_only) {
   struct buffer body;
   struct buffer response;
   buffer_init(&body);
@@ -108,13 +108,13 @@ static void cut_unaffordable(struct http_server *server) {
   for (; cuts < CANDIDATES && server->own_bytes > server->kept_bytes; cuts++) {
     struct connection *heaviest = find_heaviest(server, weigh_own_memory);
     if (heaviest == NULL) break;
-    http_admission_drop(heaviest);
+    http_acceptor_drop(heaviest);
   }
   if (cuts > 0)
     LOG_WARN("http", "connections_exceed_memory", LOG_U64("disconnected", cuts), LOG_U64("limit", server->kept_bytes));
 }
 
-void http_admission_free_memory(struct http_server *server) {
+void http_acceptor_free_memory(struct http_server *server) {
   const struct http_memory *memory = server->limits->memory;
   cut_unaffordable(server);
   if (memory == NULL || !http_memory_exceeded(memory)) {
@@ -126,7 +126,7 @@ void http_admission_free_memory(struct http_server *server) {
   for (size_t cuts = 0; cuts < CANDIDATES && http_memory_exceeded(memory); cuts++) {
     struct connection *heaviest = find_heaviest(server, weigh_memory);
     if (heaviest == NULL) return;
-    http_admission_drop(heaviest);
+    http_acceptor_drop(heaviest);
   }
 }
 
@@ -141,18 +141,18 @@ static size_t weigh_client(const struct connection *connection) {
 static void close_idle_for(struct http_server *server, uint32_t client) {
   struct connection *heaviest = find_heaviest(server, weigh_client);
   if (heaviest != NULL && weigh_client(heaviest) > server->usage->clients[client].address_connections + 1)
-    http_admission_cut(heaviest);
+    http_acceptor_cut(heaviest);
 }
 
 static size_t weigh_excess(const struct connection *connection) {
   return connection->refusal == 0 ? 1 + weigh_client(connection) : 0;
 }
 
-void http_admission_cut_excess(struct http_server *server) {
+void http_acceptor_cut_excess(struct http_server *server) {
   for (size_t tries = server->connections_count; tries > 0; tries--) {
     if (server->connections_count - server->reserved_count <= server->connections_max) return;
     struct connection *heaviest = find_heaviest(server, weigh_excess);
-    if (heaviest != NULL) http_admission_cut(heaviest);
+    if (heaviest != NULL) http_acceptor_cut(heaviest);
   }
 }
 
@@ -169,8 +169,8 @@ static int find_refusal(struct http_server *server, uint32_t client) {
 /* Refuses a connection without waiting for its request, so the method is unknown and the response has a body. */
 static void refuse(struct http_server *server, struct io_tcp *tcp, int refusal) {
   server->refused++;
-  http_admission_refuse(server, tcp, refusal, HTTP_RETRY_AFTER,
-                        refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS, false);
+  http_acceptor_refuse(server, tcp, refusal, HTTP_RETRY_AFTER,
+                       refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS, false);
 }
 
 /* Returns whether a reserved connection is free for `client`, which may be a member. If all reserved connections are in
@@ -190,7 +190,7 @@ static bool free_reserved_for(struct http_server *server, uint32_t client) {
       server->usage->clients[victim->client].address_connections < server->usage->clients[client].address_connections)
     return false;
   refuse(server, victim->tcp, victim->refusal);
-  http_admission_free(victim);
+  http_acceptor_free(victim);
   return true;
 }
 
@@ -201,7 +201,7 @@ static void log_refusal(struct http_server *server, uint32_t client, int refusal
   server->overload_logged = refusal != 0;
 }
 
-bool http_admission_confirm(struct connection *connection) {
+bool http_acceptor_confirm(struct connection *connection) {
   struct http_server *server = connection->server;
   if (connection->refusal != 0 || server->own_bytes - connection->own_bytes <= server->admitted_bytes) return true;
   log_refusal(server, connection->client, 503);
@@ -210,18 +210,18 @@ bool http_admission_confirm(struct connection *connection) {
   server->usage->clients[connection->client].address_connections++;
   if (!is_reserved) {
     refuse(server, connection->tcp, 503);
-    http_admission_free(connection);
+    http_acceptor_free(connection);
     return false;
   }
   connection->refusal = 503;
   http_connection_refuse(connection->http, 503);
   list_push_back(&server->reserved, &connection->reserved);
   server->reserved_count++;
-  http_admission_count(connection);
+  http_acceptor_count(connection);
   return true;
 }
 
-void http_admission_accept(void *context, struct io_tcp *tcp) {
+void http_acceptor_accept(void *context, struct io_tcp *tcp) {
   struct http_server *server = context;
   /* The last byte is added after hashing, so that two addresses of one small network never get the same number. */
   struct bytes peer = io_tcp_peer(tcp);
@@ -253,7 +253,7 @@ void http_admission_accept(void *context, struct io_tcp *tcp) {
   list_push_back(&server->connections, &connection->link);
   server->connections_count++;
   list_init(&connection->buffers.link);
-  http_admission_count(connection);
+  http_acceptor_count(connection);
   http_connection_on_ready(connection->http, http_server_on_response, connection);
   if (server->handshakes != NULL) io_tcp_offer_tls(tcp, server->handshakes, client);
   io_tcp_set_events(tcp, &http_server_events, connection);

@@ -7,7 +7,7 @@
 #include "httpapi/access/activity.h"
 #include "httpapi/calls/bulk.h"
 #include "httpapi/calls/view_response.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "types/json.h"
 
 #include <inttypes.h>

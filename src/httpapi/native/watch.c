@@ -14,8 +14,8 @@
  * longer learns of new writes (api->contact), so that the client continues at another node. */
 #include "base/check.h"
 #include "base/encoding.h"
+#include "httpapi/native/native.h"
 #include "httpapi/request/events.h"
-#include "httpapi/routes/routes.h"
 #include "httpapi/watch/watchers.h"
 #include "types/json.h"
 #include "types/key.h"

@@ -1,7 +1,7 @@
 /* The native API (src/manual/http-api.md): its dialect, and the functions of its routes. table.c says which request
  * each of them serves. */
-#ifndef KV_HTTPAPI_ROUTES_ROUTES_H
-#define KV_HTTPAPI_ROUTES_ROUTES_H
+#ifndef KV_HTTPAPI_NATIVE_NATIVE_H
+#define KV_HTTPAPI_NATIVE_NATIVE_H
 
 #include "httpapi/calls/call.h"
 #include "httpapi/input/input.h"

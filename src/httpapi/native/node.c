@@ -1,6 +1,6 @@
 /* The routes that report the state of a node: /healthz, /livez, /readyz, /status and /metrics. They respond at
  * once. */
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "metrics/text.h"
 #include "types/json.h"
 

@@ -12,7 +12,7 @@
 #include "httpapi/access/access.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trust.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "tls/secret.h"
 #include "types/json.h"
 

@@ -1,6 +1,6 @@
 /* The routes of leases: GET and POST /leases, POST /leases/{lease}/renew, GET and DELETE /leases/{lease}. */
 #include "httpapi/access/access.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "types/json.h"
 
 #include <inttypes.h>

@@ -1,8 +1,8 @@
 /* The dialect of the native API. A row declares the parameters and fields of its route, errors are JSON objects, and a
  * client learns where the leader is. */
 #include "base/check.h"
+#include "httpapi/native/native.h"
 #include "httpapi/request/events.h"
-#include "httpapi/routes/routes.h"
 #include "types/json.h"
 
 #include <stdlib.h>

@@ -13,8 +13,8 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/calls/held_views.h"
-#include "httpapi/routes/past.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
+#include "httpapi/native/past.h"
 #include "types/json.h"
 
 #include <stdlib.h>

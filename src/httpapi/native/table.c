@@ -1,6 +1,6 @@
 /* The tables of the native routes; request/route.h describes their columns. A route takes only the parameters and
  * fields that its row names. input/input.c decides on all other input. */
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 
 #define ROUTE(...)  ROUTE_OF(native_dialect, __VA_ARGS__)
 #define BODY(field) BODY_BIT(BODY_##field)

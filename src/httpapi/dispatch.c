@@ -299,7 +299,7 @@ static bool is_probe(struct bytes path) {
   return false;
 }
 
-void admission_init(struct httpapi *api) {
+void dispatch_init(struct httpapi *api) {
   const struct http_limits *member_limits = api->options.member_limits;
   snprintf(api->responder_line, sizeof api->responder_line, RESPONDER_HEADER ": %s\r\n", api->config->id);
   chain_routes(api);

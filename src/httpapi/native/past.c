@@ -1,4 +1,4 @@
-#include "httpapi/routes/past.h"
+#include "httpapi/native/past.h"
 
 #include "base/check.h"
 #include "httpapi/calls/view_response.h"

@@ -1,7 +1,7 @@
 /* The routes that write keys, and GET /ops/{op_id}, which returns the result of an asynchronous write. A write request
  * is converted to a command, and DistributedKV executes the command. */
 #include "httpapi/calls/leader.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 #include "types/json.h"
 
 void route_kv_put(struct request *request) {

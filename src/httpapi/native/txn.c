@@ -6,7 +6,7 @@
 #include "httpapi/access/access.h"
 #include "httpapi/calls/leader.h"
 #include "httpapi/calls/view_response.h"
-#include "httpapi/routes/routes.h"
+#include "httpapi/native/native.h"
 
 #include <stdlib.h>
 

@@ -1,0 +1,122 @@
+/* Checks the rights of a request to keys and leases. */
+#include "httpapi/access/audit.h"
+#include "httpapi/access/internal.h"
+#include "httpapi/access/trace.h"
+#include "types/json.h"
+#include "types/key.h"
+
+#include <stdio.h>
+
+/* Copies the id of `token` to `out` as a string, and returns `out`. The string is empty if `token` is NULL. */
+static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_MAX + 1]) {
+  snprintf(out, NODE_ID_BYTES_MAX + 1, "%.*s", token != NULL ? (int)token->id.len : 0,
+           token != NULL ? (const char *)token->id.data : "");
+  return out;
+}
+
+static bool forbid(const struct request *request, const struct token *token, enum token_right right, struct bytes key) {
+  char id[NODE_ID_BYTES_MAX + 1];
+  struct buffer scratch = {0}, name = {0};
+  audit_set_key(request->exchange, key);
+  if (!key_is_text(key)) { /* a message cannot contain the NUL of the spelling */
+    json_write_text(&name, key_spell(key_shorten(key, KEY_SHOWN_BYTES_MAX), &scratch));
+    key = buffer_view(&name);
+  }
+  key = key_shorten(key, KEY_SHOWN_BYTES_MAX);
+  request_refuse(request, ERR_FORBIDDEN,
+                 "token: \"%s\" has no right to %s \"%.*s\"; it needs a grant \"%s\" for a prefix of this key",
+                 token_name(token, id), right == RIGHT_READ ? "read" : "write", (int)key.len,
+                 key.len > 0 ? (const char *)key.data : "", right == RIGHT_READ ? "r" : "w");
+  buffer_deinit(&scratch);
+  buffer_deinit(&name);
+  return false;
+}
+
+bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
+  const struct token *token = access_token_of(request);
+  trace_set_key(request, prefix);
+  return token->admin || token_allows(token, right, prefix) || forbid(request, token, right, prefix);
+}
+
+/* Returns whether the state has the result of this write already. */
+static bool is_retry(const struct request *request, const struct command *command) {
+  struct command retry = *command;
+  retry.token = access_token_of(request)->number;
+  return retry.client_id.len > 0 && retry.client_id.len <= CLIENT_ID_BYTES_MAX && retry.seq > 0 && retry.token != 0 &&
+         gate_replay(request->api->dkv, &retry, &(struct apply_result){0});
+}
+
+/* Succeeds if the lease does not exist now. A retry succeeds, too, because the keys of the lease may have changed since
+ * the first attempt. The state machine checks the token again. */
+static bool check_lease(const struct request *request, const struct command *command, uint64_t lease) {
+  const struct token *token = access_token_of(request);
+  enum kvsm_use use = command_row(command)->rights == RIGHTS_END_LEASE ? KVSM_END : KVSM_USE;
+  struct kvsm_lease found;
+  return token->admin || !gate_lease(request->api->dkv, lease, &found) ||
+         gate_allows_lease(request->api->dkv, access_number_for_leases(token), lease, found.owner, use) ||
+         is_retry(request, command) || request_refuse(request, ERR_FORBIDDEN, LEASE_IS_FOREIGN);
+}
+
+/* Returns whether the token may grant, renew or end leases. This requires the write right for at least one prefix. */
+static bool may_use_leases(const struct request *request) {
+  const struct token *token = access_token_of(request);
+  return token_writes(token) || forbid(request, token, RIGHT_WRITE, bytes_make("", 0));
+}
+
+/* For a transaction, `right` is ignored, because the type of each item determines which right it needs. */
+static bool check_items(const struct request *request, enum token_right right, const struct command *command) {
+  const struct token *token = access_token_of(request);
+  enum op_type op = command->op;
+  struct bytes rest = command->items, key, value;
+  bool allowed = true;
+  while (allowed && rest.len > 0) {
+    struct txn_item item;
+    uint64_t lease = command_item_lease(op, rest);
+    if (op == OP_TXN && txn_next_item(&rest, &item)) {
+      key = item.key;
+      right = item.part == TXN_IF || item.op == TXN_GET ? RIGHT_READ : RIGHT_WRITE;
+      if (item.op == TXN_ADD && !token_allows(token, RIGHT_READ, key)) return forbid(request, token, RIGHT_READ, key);
+    } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
+      break;
+    }
+    trace_set_key(request, key);
+    if (token->admin) break;
+    allowed = token_allows(token, right, key) || forbid(request, token, right, key);
+    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, command, lease);
+  }
+  return allowed;
+}
+
+bool access_check_read(const struct request *request) {
+  const struct route *route = request->route;
+  if (route->access != ACCESS_KEYS || route_writes(route)) return true;
+  if ((route->params & PARAM(PATH_LEASE)) != 0)
+    return check_lease(request, &(struct command){0}, request->params.lease);
+  if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
+    return check_items(request, RIGHT_READ,
+                       &(struct command){.op = OP_BATCH_DELETE, .items = buffer_view(&request->body->items)});
+  return access_check_prefix(request, RIGHT_READ, request->params.key);
+}
+
+bool access_check_command(const struct request *request, const struct command *command) {
+  enum op_rights rights = command_row(command)->rights;
+  bool reads = rights == RIGHTS_READ_WRITE || command->condition.type != CONDITION_NONE;
+  switch (rights) {
+  case RIGHTS_WRITE:
+  case RIGHTS_READ_WRITE:
+    return access_check_prefix(request, RIGHT_WRITE, command->key) &&
+           (!reads || access_check_prefix(request, RIGHT_READ, command->key)) &&
+           (command->lease == 0 || check_lease(request, command, command->lease));
+  case RIGHTS_OF_ITEMS:
+    return check_items(request, RIGHT_WRITE, command);
+  case RIGHTS_OF_DIALECT:
+    return request->route->dialect->check_rights(request, command);
+  case RIGHTS_USE_LEASE:
+  case RIGHTS_END_LEASE:
+    if (command->op == OP_CHOSEN_LEASE) return may_use_leases(request); /* it only makes a new lease */
+    return may_use_leases(request) && (command->lease == 0 || check_lease(request, command, command->lease));
+  case RIGHTS_ADMIN:
+    break;
+  }
+  return access_token_of(request)->admin;
+}
