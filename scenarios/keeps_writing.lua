@@ -1,12 +1,12 @@
 -- A healthy cluster keeps writing. Its members have small and uneven quotas, memory and disks. Clients send each write
 -- with a new Idempotency-Key, at times more than fit, while faults come and go. The scenario would fail if:
 --
---   * for PATIENCE_MS, a majority was healthy and connected, and the data fitted the capacity that sizing.md states,
+--   * for PATIENCE_MS, a majority was healthy and connected, and the data fitted the capacity that capacity.md states,
 --     but no write succeeded
 --   * a retry within the window was applied again
 --
 -- The judge asks no node about its state. It knows the faults and limits that it has caused, and adds up the data from
--- the requests, by the table in sizing.md.
+-- the requests, by the table in capacity.md.
 --
 --     kvserver --script scenarios/keeps_writing.lua --seeds 1..1000
 local kv = require "kvserver.scenario"
@@ -14,7 +14,7 @@ local sim = require "kvserver.sim"
 
 local CAPACITY_BYTES <const> = 100000 -- the least quota; the other limits are of a similar size
 local USABLE <const> = 0.7            -- of the capacity, beside old client records
--- The shares of a small memory and of a small disk that sizing.md gives to the data.
+-- The shares of a small memory and of a small disk that capacity.md gives to the data.
 local MEMORY_SHARE <const>, DISK_SHARE <const> = 3 / 8, 1 / 3
 local ID_BYTES <const> = 250
 local RECORD <const> = { m = 2 * ID_BYTES + 130, s = ID_BYTES + 230 }

@@ -5,7 +5,7 @@
 --     make soak ARGS="[--for 30m] [--megabytes 1000] [--only STEP,...] [--election-ms A-B] [--folder DIR]"
 --
 -- The run fails on a refused write, a wrong read, a lost lock, an election that it has not caused, a stop that takes
--- too long, or memory or disk beyond the rules in "Sizing a cluster" (src/manual/sizing.md).
+-- too long, or memory or disk beyond the rules in "Capacity" (src/manual/reference/capacity.md).
 local arguments = require "kvserver.base.arguments"
 local life = require "spec.soak.life"
 local steps = require "spec.soak.steps"

@@ -1,4 +1,5 @@
---- Runs the benchmarks, and prints the results. The exit code is 1 if a run is broken. See src/manual/benchmarks.md.
+--- Runs the benchmarks, and prints the results. The exit code is 1 if a run is broken.
+-- See src/manual/reference/benchmarks.md.
 --
 --     build/kvserver --script scenarios/bench/run.lua --only main --before ../old/build/kvserver
 local arguments = require "kvserver.base.arguments"

@@ -1,7 +1,7 @@
 --- Takes a cluster through workloads that change: it is filled, used in some way, emptied, and filled again with other
 -- sizes. The thresholds of the campaign are small, so a thousand keys take the paths of many thousands.
 --
--- Each disk has the size that the manual asks for (src/manual/sizing.md). Without a fault, no
+-- Each disk has the size that the manual asks for (src/manual/reference/capacity.md). Without a fault, no
 -- write may find it full, no election may happen, and the memory of each node must stay within the manual's rule.
 local json = require "kvserver.json"
 

@@ -62,7 +62,7 @@ describe("a node's disk", function()
     home:remove()
   end)
 
-  -- Judges by the rule of src/manual/sizing.md, and by the node itself.
+  -- Judges by the rule of src/manual/reference/capacity.md, and by the node itself.
   local function assert_node_has(snapshots)
     local disk <const> = uv.fs_statfs(home.path .. "/disk")
     local own <const> = tonumber(shell("du -cb disk/kvdata/wal disk/kvdata/snap | tail -n 1").stdout:match "%d+")

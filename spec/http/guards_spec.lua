@@ -1,4 +1,5 @@
--- Tries the guards of a connection (src/manual/reference/guards.md) with the honest clients that come closest to them.
+-- Tries the guards of a connection (src/manual/reference/capacity.md) with the honest clients that come closest
+-- to them.
 local frames = require "spec.support.h2_frames"
 local h2 = require "spec.support.h2_client"
 local hpack = require "native.hpack"

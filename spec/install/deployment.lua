@@ -15,7 +15,6 @@ local TIMEOUT_MS <const> = 300000
 local DEPLOYING <const> = examples.open "src/manual/deploying.md"
 local RECOVERY <const> = examples.open "src/manual/recovery.md"
 local BACKUPS <const> = examples.open "src/manual/backups.md"
-local PAST <const> = examples.open "src/manual/past.md"
 
 local SAVED_LOG <const> = "/var/backups/kvserver-log"
 local CHECK <const> = "systemctl start kvserver-follow-check"
@@ -143,7 +142,7 @@ describe("a deployment on separate machines", function()
   -- Runs the manual's commands that match a pattern, with this deployment's directory and the given index.
   local function run_past(pattern, index)
     local output
-    for _, step in ipairs(PAST:commands()) do
+    for _, step in ipairs(BACKUPS:commands()) do
       if step.command:find(pattern) then
         output = run(WORKSTATION, (step.command:gsub("%-%-from saved", "--from " .. SAVED_LOG)
           :gsub("%-%-at %d+", "--at " .. (index or 0))))

@@ -1,4 +1,4 @@
--- Runs the commands of src/manual/past.md, which need a node and a saved log.
+-- Runs the commands of src/manual/backups.md, which need a node and a saved log.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
@@ -9,14 +9,14 @@ local uv = require "luv"
 
 local TIMEOUT_MS <const> = 60000
 local TIME <const> = "%d+%-%d+%-%d+T[%d:.]+Z"
-local STEPS <const> = examples.open("src/manual/past.md"):commands()
+local STEPS <const> = examples.open("src/manual/backups.md"):commands()
 
 -- On a stalled machine, a change is saved late, and its line then shows two times.
 local function without_times(text)
   return (text:gsub(TIME, "TIME"):gsub("TIME%.%.TIME", "TIME"))
 end
 
-describe("src/manual/past.md", function()
+describe("src/manual/backups.md", function()
   local dir, node
 
   -- Returns the output of a command, including standard error.

@@ -125,7 +125,7 @@ describe("README.md", function()
   end)
 
   it("has the figures of benchmarks.md, rounded", function()
-    local table_text <const> = examples.open("src/manual/benchmarks.md"):section "Results"
+    local table_text <const> = examples.open("src/manual/reference/benchmarks.md"):section "Results"
     local text <const> = page.text:gsub("%s+", " ")
     -- Each row has a pattern for a figure in the README, and one for its exact value in the table.
     local FIGURES <const> = {
@@ -146,7 +146,7 @@ describe("README.md", function()
     end
     assert.matches("faster than etcd", text)
     assert.is_true(number_in(table_text, FIGURES[1][2]) > 1)
-    local distant <const> = examples.open("src/manual/benchmarks.md"):section "Distant members and slow links"
+    local distant <const> = examples.open("src/manual/reference/benchmarks.md"):section "Distant members and slow links"
     assert.equal(number_in(distant, "Put at the leader[^|]*| 60 ms | ([%d.]+);"), number_in(text, "took (%S+) ms%*%*"))
     assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")
   end)

@@ -14,7 +14,7 @@ local ELSEWHERE <const> = {
   ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver ", "^busted " }, -- spec/manual/readme_spec.lua
   ["src/manual/tour.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/tour_spec.lua
   ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
-  ["src/manual/past.md"] = { "^kvctl " }, -- spec/manual/past_spec.lua
+  ["src/manual/backups.md"] = { "^kvctl " }, -- spec/manual/past_spec.lua
   ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/manual/http_api_spec.lua
   ["src/manual/reference/http.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- the same
 }

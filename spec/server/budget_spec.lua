@@ -1,4 +1,4 @@
--- Tests how a node divides its memory. The sizes that the specs expect are those of src/manual/sizing.md.
+-- Tests how a node divides its memory. The sizes that the specs expect are those of src/manual/reference/capacity.md.
 local etcd = require "spec.support.etcd"
 local frames = require "spec.support.h2_frames"
 local grpc = require "spec.support.grpc"

@@ -1,4 +1,4 @@
---- The bytes of a saved log, which `kvctl backup DIR --follow` writes. src/manual/reference/saved-log.md has the
+--- The bytes of a saved log, which `kvctl backup DIR --follow` writes. src/manual/reference/data-directory.md has the
 -- layout.
 --
 --     for record in format.records(file, stream) do print(record.after, record.last) end
