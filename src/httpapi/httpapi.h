@@ -8,7 +8,7 @@
  *   - input/:   the parameters and fields that a row declares, and the input that it does not declare
  *   - calls/:   reads and writes that wait for DistributedKV or for another member
  *   - watch/:   responses that wait for changes of keys
- *   - one folder per dialect, with its routes: native/, consul/ and etcd/. dialects.c lists them. */
+ *   - one folder per dialect, with its routes, such as native/. dialects.c lists all. */
 #ifndef KV_HTTPAPI_HTTPAPI_H
 #define KV_HTTPAPI_HTTPAPI_H
 
