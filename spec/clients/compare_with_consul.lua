@@ -5,7 +5,7 @@
 --
 -- The servers have different indices and session ids. So each of these is replaced with its number in the order in
 -- which the server has first shown it. Two responses are then equal only if the same versions have changed.
--- The calls avoid the deliberate differences, which src/manual/reference/consul.md lists.
+-- The calls avoid the deliberate differences; src/manual/reference/consul.md lists those that clients can notice.
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
 local sim = require "kvserver.sim"

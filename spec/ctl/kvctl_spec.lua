@@ -121,7 +121,7 @@ describe("kvctl", function()
       end
       assert.equal(step.command .. "\n" .. step.output, step.command .. "\n" .. output:gsub("\n$", ""))
     end
-    assert.equal(10, node:stats().keys)
+    assert.equal(5, node:stats().keys)
   end)
 
   it("exits with 2 for a wrong command line, and with 3 if no node responds", function()

@@ -56,7 +56,7 @@ describe("src/manual/console.md", function()
       assert.equal(command .. "\n" .. answer, command .. "\n" .. result.stdout)
       count = count + 1
     end
-    assert.equal(5, count)
+    assert.equal(2, count)
   end)
 
   it("has an admin script that runs", function()

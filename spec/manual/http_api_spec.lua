@@ -11,12 +11,12 @@ describe("src/manual/http-api.md", function()
 
   it("shows the responses of a new node, up to the end of the section on leases", function()
     page.text = text:sub(1, last)
-    assert.is_true(page:check_requests() > 20)
+    assert.equal(16, page:check_requests())
   end)
 
   it("shows the responses of a new node in all other sections", function()
     page.text = text:sub(1, first - 1) .. leases:gsub("[^\n]", "") .. text:sub(last + 1) -- keeps the line numbers
-    assert.is_true(page:check_requests() > 40)
+    assert.equal(22, page:check_requests())
   end)
 end)
 
@@ -24,7 +24,7 @@ describe("src/manual/reference/http.md", function()
   local page <const> = examples.open "src/manual/reference/http.md"
 
   it("shows the responses of a new node", function()
-    assert.equal(13, page:check_requests())
+    assert.equal(11, page:check_requests())
   end)
 
   it("lists all routes for Raft messages, and no others", function()

@@ -1,4 +1,4 @@
-"""The deliberate differences from etcd 3.4 and 3.5 that compare.py meets. src/manual/reference/etcd.md lists them."""
+"""The deliberate differences from etcd 3.4 and 3.5 that compare.py meets; see src/manual/reference/etcd.md."""
 import copy
 import itertools
 

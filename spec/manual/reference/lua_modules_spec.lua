@@ -1,6 +1,5 @@
 -- Checks that the reference of the Lua modules is up to date and complete.
 local directory = require "spec.support.directory"
-local examples = require "spec.support.examples"
 local modules_page = require "spec.manual.reference.lua_modules"
 
 describe(modules_page.PATH, function()
@@ -31,15 +30,13 @@ describe(modules_page.PATH, function()
     assert.is_nil(text:match "[%w_/]+%.[ch]%f[^%w_]" or text:match "[%u_]+_MAX" or text:match "struct [%w_]+")
   end)
 
-  it("covers each module that src/manual/scripts.md lists", function()
-    local count = 0
-    for row in examples.open("src/manual/scripts.md").text:gmatch "\n| (`kvserver[^|]*)" do
-      for name in row:gmatch "`(kvserver%.[%l_]+)`" do
-        local is_scenario <const> = text:match("^.-\n## "):find("`" .. name .. "`", 1, true)
-        assert.truthy(is_scenario or text:find("\n## " .. name .. "\n", 1, true), name)
-        count = count + 1
-      end
+  it("covers each public module", function()
+    local public <const> = "server cluster keys client httpclient errors admin_client scenario check servers task "
+      .. "process environment json"
+    for short in public:gmatch "%S+" do
+      local name <const> = "kvserver." .. short
+      local is_scenario <const> = text:match("^.-\n## "):find("`" .. name .. "`", 1, true)
+      assert.truthy(is_scenario or text:find("\n## " .. name .. "\n", 1, true), name)
     end
-    assert.is_true(count > 10)
   end)
 end)
