@@ -1,6 +1,6 @@
 -- The rounds and the table of `make bench`, with invented measurements.
-local results = require "scenarios.bench.results"
-local rounds = require "scenarios.bench.rounds"
+local results = require "spec.bench.results"
+local rounds = require "spec.bench.rounds"
 
 local function new_bench(settings)
   return rounds.new {

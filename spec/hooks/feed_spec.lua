@@ -1,5 +1,5 @@
--- Tests, in the simulator, what a hook for changes gets if its node's history lacks changes. scenarios/hooks.lua tests
--- the same under random faults.
+-- Tests, in the simulator, what a hook for changes gets if its node's history lacks changes. spec/suites/hooks.lua
+-- tests the same under random faults.
 local feed = require "kvserver.node.hooks.feed"
 local kv = require "kvserver.scenario"
 local positions = require "kvserver.node.hooks.positions"

@@ -1,4 +1,4 @@
--- Tests what a full store refuses and accepts. scenarios/store_full.lua adds concurrent writers and restarts.
+-- Tests what a full store refuses and accepts. spec/suites/store_full.lua adds concurrent writers and restarts.
 local etcd = require "spec.support.etcd"
 local sim_worlds = require "spec.support.sim_worlds"
 

@@ -114,15 +114,14 @@ describe("make install", function()
     assert.matches("\n1 passed, 0 failed", result.stdout, 1, true)
   end)
 
-  it("installs each scenario together with the parts in the folder of its name", function()
+  it("installs each Lua file of scenarios/", function()
     local installed <const> = {}
     for _, name in ipairs(files.list(home.path .. PREFIX .. "/share/doc/kvserver/examples/scenarios")) do
       installed[name] = true
     end
-    assert.is_true(installed["consul.lua"])
+    assert.is_true(installed["milestones/lib/steps.lua"])
     for _, name in ipairs(files.list "scenarios") do
-      local folder <const> = name:match "^(.-)/"
-      if folder and installed[folder .. ".lua"] then assert.is_true(installed[name] or false, name) end
+      if name:find "%.lua$" then assert.is_true(installed[name] or false, name) end
     end
   end)
 

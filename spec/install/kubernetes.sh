@@ -127,8 +127,8 @@ run_block "Replacing a volume"
 expect yes has_new_claim
 expect_pods 3
 
-# A restore gives all pods the new configuration, and keeps their volumes. scenarios/kubernetes.lua runs its commands in
-# the containers.
+# A restore gives all pods the new configuration, and keeps their volumes. spec/install/kubernetes.lua runs its commands
+# in the containers.
 kvserver --memory >node.log 2>&1 &
 kvctl backup kv.backup --timeout 1m
 claims=$(kubectl get pvc -o 'jsonpath={.items[*].metadata.uid}')

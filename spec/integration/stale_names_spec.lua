@@ -1,5 +1,5 @@
 -- Tests with real processes that a host name which leads to the wrong machine for a while does no lasting harm. Each
--- machine is a loopback address. scenarios/links.lua has further such events in the simulator.
+-- machine is a loopback address. spec/suites/links.lua has further such events in the simulator.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local fake_server = require "spec.io.fake_server"

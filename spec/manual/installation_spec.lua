@@ -94,8 +94,8 @@ describe("the manifests", function()
     assert.not_matches("kubectl rollout", page.text, 1, true) -- it refuses this strategy
   end)
 
-  it("are managed with the statements that scenarios/kubernetes.lua runs", function()
-    local scenario <const>, count = directory.read_file "scenarios/kubernetes.lua", 0
+  it("are managed with the statements that spec/install/kubernetes.lua runs", function()
+    local scenario <const>, count = directory.read_file "spec/install/kubernetes.lua", 0
     for statement in page.text:gmatch '\nkubectl exec kvserver%-0 %-%- kvserver %-%-console [%-rw ]*%-e (%b"")' do
       assert.matches(statement, scenario, 1, true)
       count = count + 1

@@ -1,5 +1,5 @@
 -- Checks the form of all documents: their links and tables, the contents page of the manual, the map of spec/, and the
--- index of scenarios/.
+-- indexes of scenarios/ and spec/suites/.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
@@ -77,17 +77,20 @@ describe("spec/README.md", function()
   end)
 end)
 
-describe("scenarios/README.md", function()
-  it("links to each file and folder of scenarios/, and only to those that exist", function()
-    local linked <const>, existing <const> = {}, {}
-    for name in examples.open("scenarios/README.md").text:gmatch "%]%(([^/)]+)/?%)" do linked[name] = true end
-    for _, name in ipairs(files.names "scenarios") do
-      if name ~= "README.md" and not name:find "^%." then existing[name] = true end
-    end
-    assert.is_true(existing["failover.lua"] and existing.milestones)
-    assert.same(existing, linked)
+for _, index in ipairs { { "scenarios", "failover.lua", "milestones" }, { "spec/suites", "links.lua", "etcd" } } do
+  local folder <const>, a_file <const>, a_folder <const> = table.unpack(index)
+  describe(folder .. "/README.md", function()
+    it("links to each file and folder beside it, and only to those that exist", function()
+      local linked <const>, existing <const> = {}, {}
+      for name in examples.open(folder .. "/README.md").text:gmatch "%]%(([^/)]+)/?%)" do linked[name] = true end
+      for _, name in ipairs(files.names(folder)) do
+        if name ~= "README.md" and not name:find "^%." then existing[name] = true end
+      end
+      assert.is_true(existing[a_file] and existing[a_folder])
+      assert.same(existing, linked)
+    end)
   end)
-end)
+end
 
 describe("the check of links", function()
   it("finds a missing file, a missing heading, and a file outside the given folder", function()

@@ -1,4 +1,4 @@
---- Finds out which check of the campaign (scenarios/campaign.lua) reported a failure. A detector has a name and the
+--- Finds out which check of the campaign (spec/suites/campaign.lua) reported a failure. A detector has a name and the
 -- patterns of its messages. The first detector with a matching pattern is chosen.
 --
 --     require("spec.mutants.detectors").of("at 1.5 s: n2: election safety: ...") --> "election safety"

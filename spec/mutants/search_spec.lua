@@ -41,7 +41,7 @@ describe("the search for a planted bug", function()
     local failures <const>, result, tried = run { [SEEDS + 1] = "votes" }
     local expected <const> = { RECORDED }
     for seed = 1, SEEDS do expected[seed + 1] = seed end
-    assert.same({ 1, "NOT FOUND by scenarios/campaign.lua", expected }, { failures, result.failure, tried })
+    assert.same({ 1, "NOT FOUND by spec/suites/campaign.lua", expected }, { failures, result.failure, tried })
   end)
 
   it("goes on with the next seed if another check notices the bug first", function()

@@ -1,4 +1,4 @@
---- Bugs that each remove one sync of a file or a directory. scenarios/torture.lua, which kills nodes and cuts their
+--- Bugs that each remove one sync of a file or a directory. spec/torture/run.lua, which kills nodes and cuts their
 -- power, must find most of them. Specs must find the others. The format is as in list.lua.
 --
 -- This list omits the syncs in src/server/restore.c, because an interrupted restore begins again. It also omits syncs
@@ -17,7 +17,7 @@ local function without(name, bug, path, from, to)
   }
 end
 
--- Returns a bug that removes a sync from src/io/disk.c, which makes the system calls. torture.lua cannot find such a
+-- Returns a bug that removes a sync from src/io/disk.c, which makes the system calls. The torture cannot find such a
 -- bug, so a spec must find it.
 local function without_call(name, bug, from, to)
   return {
@@ -54,7 +54,7 @@ return {
     edits = { { WAL .. "wal_segments.c",
       [[  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);]] .. "\n", "" } },
   },
-  { -- torture.lua finds this bug only in some runs
+  { -- the torture finds this bug only in some runs
     name = "no-sync-of-names-found", seen = "etcd#6368",
     bug = "a restarted node relies on names of segments that might not be durable",
     spec = "spec/raft/storage/wal_crash_spec.lua",

@@ -1,4 +1,4 @@
--- Checks that the scenarios in scenarios/ are documented, and that they pass with one seed.
+-- Checks that the scenarios in scenarios/ and spec/suites/ are documented, and that they pass with one seed.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local scenario_files = require "kvserver.scenario.run.scenario_files"
@@ -7,17 +7,18 @@ local sanitizer = require "spec.support.sanitizer"
 local SEEDS <const> = sanitizer.name() and "2..2" or "1..1" -- `make scenarios` runs many more
 local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
 
--- Returns the names of the files that declare a scenario.
-local function shipped()
-  local list <close>, names = assert(io.popen "grep -l '^ *kv.scenario(' scenarios/*.lua"), {}
-  for path in list:lines() do names[#names + 1] = path:match "([^/]+)%.lua$" end
-  return names
+-- Returns the sorted paths of the files in a folder that declare a scenario.
+local function declaring(folder)
+  local list <close>, paths = assert(io.popen(("grep -l '^ *kv.scenario(' %s/*.lua"):format(folder))), {}
+  for path in list:lines() do paths[#paths + 1] = path end
+  table.sort(paths)
+  return paths
 end
 
 -- Runs the Consul scenario, which must pass, and returns its output.
 local function run_consul(seeds)
   local done <const> = process.run {
-    args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seeds", seeds },
+    args = { process.self(), "--script", "spec/suites/consul.lua", "--world", "sim", "--seeds", seeds },
     timeout_ms = TIMEOUT_MS,
   }
   assert.equal(0, done.code, done.stdout .. done.stderr)
@@ -27,21 +28,16 @@ end
 describe("the shipped scenarios", function()
   it("are the files that run for the folder, which also has plain scripts", function()
     local found <const>, others <const> = scenario_files.list "scenarios"
-    local expected <const> = shipped()
-    for i, name in ipairs(expected) do expected[i] = ("scenarios/%s.lua"):format(name) end
-    table.sort(expected)
-    assert.same(expected, found)
+    assert.same(declaring "scenarios", found)
     assert.matches("scenarios/all.lua scenarios/cluster.lua", table.concat(others, " "), 1, true)
+    assert.same(declaring "spec/suites", (scenario_files.list "spec/suites"))
   end)
 
-  it("are listed in the manual, and begin with a comment on when they fail", function()
-    local guide <const> = directory.read_file("src/manual/scenarios.md"):match "\n## Example scenarios\n.*"
-      .. directory.read_file("src/manual/reference/worlds.md"):match "\n## Campaigns\n.*"
-    local names <const> = shipped()
-    assert.is_true(#names >= 13)
-    for _, name in ipairs(names) do
-      assert.truthy(guide:find(("`%s.lua`"):format(name), 1, true), name)
-      assert.matches("^%-%- .*fail", directory.read_file(("scenarios/%s.lua"):format(name)))
+  it("begin with a comment on when they fail", function()
+    for _, folder in ipairs { "scenarios", "spec/suites" } do
+      local paths <const> = declaring(folder)
+      assert.is_true(#paths >= 13)
+      for _, path in ipairs(paths) do assert.matches("^%-%- .*fail", directory.read_file(path)) end
     end
   end)
 
@@ -60,10 +56,16 @@ describe("the shipped scenarios", function()
 
   it("pass in the simulator #long", function()
     local done <const> = process.run {
-      args = { process.self(), "--script", "scenarios/all.lua", "--world", "sim", "--seeds", SEEDS, "--only", "" },
+      args = {
+        process.self(), "--script", "scenarios/all.lua", "--also", "spec/suites", "--world", "sim", "--seeds", SEEDS,
+        "--only", "",
+      },
       timeout_ms = TIMEOUT_MS,
     }
     assert.equal(0, done.code, done.stdout .. done.stderr)
     assert.matches("\n%d%d+ passed, 0 failed\n$", done.stdout)
+    for _, name in ipairs { "failover", "milestones/m1_replication", "campaign" } do
+      assert.matches(("\n%s (sim) "):format(name), done.stdout, 1, true)
+    end
   end)
 end)

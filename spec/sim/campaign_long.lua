@@ -1,4 +1,4 @@
--- Runs scenarios/campaign.lua with enough seeds to see all kinds of faults. `make test-long` runs this file.
+-- Runs spec/suites/campaign.lua with enough seeds to see all kinds of faults. `make test-long` runs this file.
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 
@@ -6,7 +6,7 @@ local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed take
 
 local function campaign(...)
   return process.run {
-    args = { process.self(), "--script", "scenarios/campaign.lua", ... }, timeout_ms = TIMEOUT_MS,
+    args = { process.self(), "--script", "spec/suites/campaign.lua", ... }, timeout_ms = TIMEOUT_MS,
   }
 end
 

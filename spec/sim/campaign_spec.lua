@@ -1,5 +1,5 @@
--- Runs scenarios/campaign.lua, which must pass and be repeatable. campaign_long.lua checks that it injects all kinds of
--- faults.
+-- Runs spec/suites/campaign.lua, which must pass and be repeatable. campaign_long.lua checks that it injects all kinds
+-- of faults.
 local child = require "spec.support.child"
 local consul = require "spec.support.consul"
 local effort = require "spec.support.effort"
@@ -12,7 +12,7 @@ local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed take
 
 local function campaign(...)
   return process.run {
-    args = { process.self(), "--script", "scenarios/campaign.lua", ... }, timeout_ms = TIMEOUT_MS,
+    args = { process.self(), "--script", "spec/suites/campaign.lua", ... }, timeout_ms = TIMEOUT_MS,
   }
 end
 
@@ -34,7 +34,7 @@ describe("the campaign of random faults", function()
 end)
 
 describe("a workload of the campaign", function()
-  local life <const> = dofile "scenarios/campaign/life.lua"
+  local life <const> = dofile "spec/suites/campaign/life.lua"
 
   it("knows the refusal of a removed node in each API that it uses, and accepts no other 403", function()
     local c <close> = consul.cluster { nodes = 3 }

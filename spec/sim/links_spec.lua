@@ -1,4 +1,4 @@
--- Runs each event of scenarios/links.lua. This seed has three nodes, which makes it cheap.
+-- Runs each event of spec/suites/links.lua. This seed has three nodes, which makes it cheap.
 local process = require "kvserver.process"
 
 local TIMEOUT_MS <const> = 300000
@@ -6,7 +6,7 @@ local TIMEOUT_MS <const> = 300000
 describe("an event on the connections between members", function()
   it("causes no more elections, errors and delay than its row allows #long", function()
     local done <const> = process.run {
-      args = { process.self(), "--script", "scenarios/links.lua", "--seeds", "3..3", "--quiet", "--strict" },
+      args = { process.self(), "--script", "spec/suites/links.lua", "--seeds", "3..3", "--quiet", "--strict" },
       timeout_ms = TIMEOUT_MS,
     }
     assert.equal(0, done.code, done.stdout .. done.stderr)

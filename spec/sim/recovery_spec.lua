@@ -1,4 +1,4 @@
--- Runs scenarios/recovery.lua. Any run of this file also fails if a fault of the nemesis has no row.
+-- Runs spec/suites/recovery.lua. Any run of this file also fails if a fault of the nemesis has no row.
 local process = require "kvserver.process"
 
 local TIMEOUT_MS <const> = 600000
@@ -6,7 +6,8 @@ local TIMEOUT_MS <const> = 600000
 local function run(seeds, pattern)
   local done <const> = process.run {
     args = {
-      process.self(), "--script", "scenarios/recovery.lua", "--seeds", seeds, "--only", pattern, "--quiet", "--strict",
+      process.self(), "--script", "spec/suites/recovery.lua", "--seeds", seeds, "--only", pattern, "--quiet",
+      "--strict",
     },
     timeout_ms = TIMEOUT_MS,
   }

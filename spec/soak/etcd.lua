@@ -3,8 +3,8 @@
 --
 --     local remark = etcd.run(cluster, data)
 local endpoint = require "kvserver.base.endpoint"
-local fill = require "scenarios.bench.fill"
-local gateway = require "scenarios.etcd.gateway"
+local fill = require "spec.bench.fill"
+local gateway = require "spec.suites.etcd.gateway"
 local httpclient = require "kvserver.httpclient"
 local nodes = require "spec.soak.nodes"
 local task = require "kvserver.task"

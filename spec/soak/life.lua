@@ -41,7 +41,7 @@ end
 
 --- Runs a cluster through its life. After a failure, the logs of the nodes stay in their directory.
 -- @tparam table options `seconds`, `megabytes`, `only` (name of a step -> true), `election_ms` and `folder`, as in
--- scenarios/soak.lua; `say`: a function that gets a line after each step
+-- spec/soak/run.lua; `say`: a function that gets a line after each step
 -- @treturn ?string a summary; nil after a failure
 -- @treturn ?string the reason for the failure
 function M.run(options)

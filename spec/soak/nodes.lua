@@ -11,7 +11,7 @@ local processes = require "kvserver.cluster"
 local sizing = require "spec.soak.sizing"
 local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
-local usage = require "scenarios.bench.usage"
+local usage = require "spec.bench.usage"
 
 local M = {}
 

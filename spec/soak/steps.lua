@@ -3,7 +3,7 @@
 --
 --     for _, step in ipairs(steps.ALL) do step.run(cluster, data) end
 local etcd = require "spec.soak.etcd"
-local fill = require "scenarios.bench.fill"
+local fill = require "spec.bench.fill"
 local nodes = require "spec.soak.nodes"
 local process = require "kvserver.process"
 local processes = require "kvserver.cluster"

@@ -19,11 +19,14 @@ local SCENARIOS <const> = [[
   campaign chaos store_full keeps_writing fairness lease_failover lock disk_full slow_disk slow_links silent_links
   sick_member members upgrade lagging_follower_snapshot async_failover rolling_restart etcd consul watch]]
 
+-- The folders in which a tree can have scenarios.
+local FOLDERS <const> = { "scenarios", "spec/suites" }
+
 local USAGE <const> = "compare.lua --base DIR [OPTIONS]"
 local OPTIONS <const> = {
   { flag = "--base", argument = "DIR", help = "The tree to compare with; it contains build/kvserver and scenarios/" },
   { flag = "--only", argument = "NAME,...", is_list = true,
-    help = "Run these files of the base's scenarios/, named without .lua (default: 20 scenarios)" },
+    help = "Run these examples and suites of the base, named without .lua (default: 20 scenarios)" },
   { flag = "--seeds", argument = "A..B", parse = runner.range, help = "The seeds of each scenario (default: 1..10)" },
   { flag = "--jobs", argument = "N", parse = values.integer(1, 1000),
     help = "The number of parallel runs (default: one per processor)" },
@@ -57,13 +60,23 @@ local function shell(line, ...)
   return done.stdout
 end
 
+--- Copies the base's examples and suites, with their modules, into one directory.
+-- @treturn table the directory, as a `<close>` value
+local function copy_scenarios(base)
+  local copy <const> = directory.new()
+  for _, folder in ipairs(FOLDERS) do
+    local path <const> = base .. "/" .. folder
+    if uv.fs_stat(path) then shell('cp -RL "$1/." "$2"; chmod -R u+w "$2"', path, copy.path) end
+  end
+  return copy
+end
+
 --- Creates the folder for the base's results. Its name is a hash of the base's program, its scenarios and this script,
 -- so a base that has changed never gets old results.
 -- @treturn string the path
-local function open_cache(parent, base)
+local function open_cache(parent, program, scenarios)
   local hash <const> = shell([[
-    { cat "$1"; cd "$2"; find -L build/kvserver scenarios -type f -exec sha256sum {} + | sort; } | sha256sum]],
-    arg[0], base)
+    { cat "$1" "$2"; cd "$3"; find . -type f -exec sha256sum {} + | sort; } | sha256sum]], arg[0], program, scenarios)
   local path <const> = parent .. "/" .. hash:sub(1, 16)
   shell('mkdir -p "$1"', path)
   return path
@@ -139,21 +152,19 @@ local function main(...)
   local program <const> = uv.fs_realpath(base .. "/build/kvserver")
   if not program then refuse("--base: expected a built tree, but %s/build/kvserver is missing", base) end
   if program == uv.fs_realpath(process.self()) then refuse "--base: expected another program than this one" end
-  local names <const> = {}
+  local copy <close>, names <const> = copy_scenarios(base), {}
   for name in (options.only or SCENARIOS):gmatch "[^,%s]+" do
-    if not uv.fs_stat(("%s/scenarios/%s.lua"):format(base, name)) then
-      refuse("the base has no scenarios/%s.lua; choose others with --only", name)
+    if not uv.fs_stat(("%s/%s.lua"):format(copy.path, name)) then
+      refuse("the base has no scenario %s.lua; choose others with --only", name)
     end
     names[#names + 1] = name
   end
   if not names[1] then refuse "--only: expected the name of a scenario" end
 
-  local cache <const> = open_cache(options.cache or "build/traces/results", base)
-  local copy <close> = directory.new()
-  shell('cp -RL "$1/scenarios/." "$2"; chmod -R u+w "$2"', base, copy.path)
+  local cache <const> = open_cache(options.cache or "build/traces/results", program, copy.path)
   local seeds <const>, runs <const> = options.seeds or { first = 1, last = 10 }, {}
   for _, name in ipairs(names) do
-    copy:write(name .. ".lua", PRELUDE .. directory.read_file(("%s/scenarios/%s.lua"):format(base, name)))
+    copy:write(name .. ".lua", PRELUDE .. directory.read_file(("%s/%s.lua"):format(copy.path, name)))
   end
   for seed = seeds.first, seeds.last do -- in this order, a difference in any scenario shows early
     for _, name in ipairs(names) do runs[#runs + 1] = { folder = copy.path, name = name, seed = seed } end

@@ -46,6 +46,13 @@ describe("the comparison of traces #long", function()
       compare(1, base, "1..2"))
   end)
 
+  it("finds a scenario among the suites of the base", function()
+    local base <close> = new_base ""
+    assert(uv.fs_mkdir(base.path .. "/spec", tonumber("755", 8)))
+    assert(uv.fs_rename(base.path .. "/scenarios", base.path .. "/spec/suites"))
+    assert.matches("\n1 equal, 0 different, 0 not compared", compare(0, base))
+  end)
+
   it("reuses the results of the base until the base changes", function()
     local base <close> = new_base ""
     for _ = 1, 2 do assert.matches("1 equal, 0 different", compare(0, base)) end
@@ -65,7 +72,7 @@ describe("the comparison of traces #long", function()
   it("refuses a base that lacks a scenario, is not built, or is this program", function()
     local base <close> = new_base ""
     assert(os.remove(base.path .. "/scenarios/tiny.lua"))
-    assert.matches("the base has no scenarios/tiny.lua", compare(2, base))
+    assert.matches("the base has no scenario tiny.lua", compare(2, base))
     assert(os.remove(base.path .. "/build/kvserver"))
     assert.matches("build/kvserver is missing", compare(2, base))
     assert(uv.fs_symlink(process.self(), base.path .. "/build/kvserver"))

@@ -1,4 +1,4 @@
--- Tests reads at a node whose state is old, in virtual time. scenarios/reads.lua does so with random faults.
+-- Tests reads at a node whose state is old, in virtual time. spec/suites/reads.lua does so with random faults.
 local consul = require "spec.support.consul"
 local sim_worlds = require "spec.support.sim_worlds"
 

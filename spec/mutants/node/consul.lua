@@ -3,7 +3,7 @@
 local APPLY <const> = "src/kvsm/apply/kvsm_consul.c"
 local READ <const> = "src/httpapi/consul/read.c"
 local RIGHTS <const> = "src/kvsm/rights.c"
-local CONSUL <const> = "scenarios/consul.lua"
+local CONSUL <const> = "spec/suites/consul.lua"
 local START_DELAY <const> = "if (delay_ms > 0) sessions_set_delay("
 -- A client notices the early end of a session either directly, or because another client gets the lock.
 local EARLY_END <const> = { "session", "two holders", "lock delay" }
@@ -62,7 +62,7 @@ return {
   {
     name = "consul-read-without-keys", seen = "this project",
     bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
-    campaign = "scenarios/reads.lua", expect = { "assertion" },
+    campaign = "spec/suites/reads.lua", expect = { "assertion" },
     edits = { { READ, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
       "state = &api->dkv->state;\n  if (false) {" },
       { READ, "#include <stdlib.h>", '#include "distributedkv/internal.h"\n#include <stdlib.h>' } },

@@ -9,7 +9,7 @@ local WATCH <const> = { "watch", "linearizability", "early progress" }
 
 local function bug(name, detectors, text, ...)
   return {
-    name = "etcd-" .. name, seen = "this project", bug = text, campaign = "scenarios/etcd.lua", expect = detectors,
+    name = "etcd-" .. name, seen = "this project", bug = text, campaign = "spec/suites/etcd.lua", expect = detectors,
     edits = { ... },
   }
 end

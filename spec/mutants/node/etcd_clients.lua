@@ -5,7 +5,7 @@ local H2 <const> = "src/http/h2/"
 
 local function bug(name, detector, text, ...)
   return {
-    name = "go-client-" .. name, seen = "this project", bug = text, campaign = "scenarios/etcd_clients.lua",
+    name = "go-client-" .. name, seen = "this project", bug = text, campaign = "spec/suites/etcd_clients.lua",
     expect = { detector }, edits = { ... },
   }
 end

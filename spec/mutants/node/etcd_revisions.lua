@@ -2,10 +2,10 @@
 
 local ETCD <const> = "src/httpapi/etcd/"
 
--- Returns a mutant that the checks of scenarios/etcd/revisions.lua must find.
+-- Returns a mutant that the checks of spec/suites/etcd/revisions.lua must find.
 local function bug(name, text, detector, file, old, new)
   return {
-    name = "revision-" .. name, seen = "this project", bug = text, campaign = "scenarios/etcd_revisions.lua",
+    name = "revision-" .. name, seen = "this project", bug = text, campaign = "spec/suites/etcd_revisions.lua",
     expect = { detector }, edits = { { ETCD .. file, old, new } },
   }
 end

@@ -8,7 +8,7 @@ local AGE <const> = "age_ms > need.age_ms_max &&"
 
 local function bug(name, text, detector, ...)
   return {
-    name = name, seen = "this project", bug = text, campaign = "scenarios/reads.lua", expect = { detector },
+    name = name, seen = "this project", bug = text, campaign = "spec/suites/reads.lua", expect = { detector },
     edits = { ... },
   }
 end

@@ -6,7 +6,7 @@ local STEP <const> = "src/raft/node/step.c"
 
 local function bug(name, text, detector, edit)
   return {
-    name = name, seen = "this project", bug = text, campaign = "scenarios/hooks.lua", expect = { detector },
+    name = name, seen = "this project", bug = text, campaign = "spec/suites/hooks.lua", expect = { detector },
     edits = { edit },
   }
 end

@@ -2,10 +2,10 @@
 
 local API <const> = "src/httpapi/"
 
--- Returns a mutant that the invariant of scenarios/sick_member.lua must find.
+-- Returns a mutant that the invariant of spec/suites/sick_member.lua must find.
 local function noticed(name, text, detector, file, old, new)
   return {
-    name = "behind-" .. name, seen = "this project", bug = text, campaign = "scenarios/sick_member.lua",
+    name = "behind-" .. name, seen = "this project", bug = text, campaign = "spec/suites/sick_member.lua",
     expect = { detector }, edits = { { API .. file, old, new } },
   }
 end

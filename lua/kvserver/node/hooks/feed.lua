@@ -6,7 +6,7 @@
 -- A position passes a change only after its call has returned. But it counts each attempt before the call. Otherwise a
 -- change that ends the process, or a hook that reloads its own file, would be repeated for ever.
 --
--- This module has no clock and no connection of its own, so it also runs in the simulator (scenarios/hooks.lua).
+-- This module has no clock and no connection of its own, so it also runs in the simulator (spec/suites/hooks.lua).
 local reader = require "kvserver.node.hooks.reader"
 
 local M = {}
