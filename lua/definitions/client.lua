@@ -188,10 +188,8 @@ function Client:cas(key, expected, value, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Adds a number to a counter. A missing key counts as 0. `value` is the sum, as a string like every value. If the key
---- is left unchanged, `err_code` is "out_of_range" or "not_a_number". local added = assert(c:add("stock", -3, { min = 0
---- })) assert(added.ok, added.err_msg)
---- * `options`: min and max (bounds for the sum), ttl or ttl_ms (only for a key that this call creates), and the
---- options of every write
+--- is left unchanged, `err_code` is "out_of_range" or "not_a_number".
+--- * `options`: min and max (bounds for the sum), ttl or ttl_ms (only for a key that this call creates)
 ---@param key string|number
 ---@param by? integer
 ---@param options? kvserver.Client.add.options
@@ -207,8 +205,6 @@ function Client:add(key, by, options) end
 
 --- Replaces a value with `change(value)`, and begins again after a conflict. The key keeps its lease. `value` is the
 --- new value. An update is applied at most once, even without a client_id, and tasks can share a client for updates.
---- local updated = assert(c:update("cart", function(items) return (items or "") .. "apple," end)) assert(updated.ok,
---- updated.err_msg)
 --- * `change`: gets a string, or nil for a missing key; must return a string, and not write this key
 --- * `options`: the options of every request; their time limits apply to each read and write
 ---@param key string|number
@@ -273,8 +269,7 @@ function Client:mput(entries, options) end
 
 --- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. If `more` is true, call
 --- this function again.
---- * `options`: limit (default and maximum: 10000), all (true allows the empty prefix, which deletes all keys), and the
---- options of every write
+--- * `options`: limit (default and maximum: 10000), all (true allows the empty prefix, which deletes all keys)
 ---@param prefix string|number
 ---@param options? kvserver.Client.delete_prefix.options
 ---@return kvserver.Reply?, string?, string?
@@ -369,7 +364,7 @@ function Client:txn(txn, options) end
 --- Lists keys and values in byte order: `entries` = {{key=, value=, created=, modified=}, ...}. If `next` is not "",
 --- there are more keys: call the function again with `after` = `next` (with `reverse`, `before` = `next`).
 --- * `options`: prefix, after, before, reverse (true: descending), limit, keys_only (true: without the values),
---- remaining (true: with `at`, `expires_in_ms` is the time that a lease has left now), and the options of every read
+--- remaining (true: with `at`, `expires_in_ms` is the time that a lease has left now)
 ---@param options? kvserver.Client.scan.options
 ---@return kvserver.Reply?, string?, string?
 function Client:scan(options) end
@@ -385,13 +380,12 @@ function Client:scan(options) end
 ---@field wait_ms? number
 ---@field [string] kvserver.unknown_option
 
---- Sends one request for the changes of a key, or of all keys with a prefix. The function `watch` sends such requests
---- in a loop. The node responds as soon as a key has changed: `events` = {{index=, changes={{op="put", key=, value=,
---- created=, modified=} or {op="delete", key=, reason=}, ...}}, ...}. If no key changes during the time `wait_ms`,
---- `events` is empty. `index` is the value of `after` for the next request. With the option `previous`, a change of a
---- key that existed also has `previous` = {key=, value=, created=, modified=}.
---- * `options`: key or prefix ("": all keys), after (default: from now on), wait_ms (default: 30000), and the options
---- of every request; timeout_ms does not include `wait_ms`
+--- Sends one request for the changes of a key, or of all keys with a prefix. The node responds as soon as a key has
+--- changed: `events` lists events like those of `watch:next`. If no key changes during the time `wait_ms`, `events` is
+--- empty. `index` is the value of `after` for the next request. With the option `previous`, a change of a key that
+--- existed also has `previous` = {key=, value=, created=, modified=}.
+--- * `options`: key or prefix ("": all keys), after (default: from now on), wait_ms (default: 30000). timeout_ms does
+--- not include `wait_ms`
 ---@param options kvserver.Client.changes.options
 ---@return kvserver.Reply?, string?, string?
 function Client:changes(options) end
@@ -447,8 +441,7 @@ function Client:lock(name, options) end
 ---@field timeout_ms_max? number
 ---@field [string] kvserver.unknown_option
 
---- Creates a lease. `lease` is its number, which identifies the lease in other calls. When the lease ends, its keys are
---- deleted.
+--- Creates a lease. `lease` is its number. When the lease ends, its keys are deleted.
 --- * `ttl_ms`: the time until the lease ends, unless it is renewed
 ---@param ttl_ms integer
 ---@param options? kvserver.Client.grant_lease.options
@@ -483,8 +476,8 @@ function Client:renew_lease(lease, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Reads a lease. The response has `ttl_ms`, `expires_in_ms`, `keys_count` and `keys` (the first keys of the lease, in
---- byte order). If `next` is not "", there are more keys: call the function again with `after` = `next`.
---- * `options`: after, limit, and the options of every read
+--- byte order). It has pages, like `scan`.
+--- * `options`: after, limit
 ---@param lease integer|string
 ---@param options? kvserver.Client.lease.options
 ---@return table?, string?, string?
@@ -501,9 +494,9 @@ function Client:lease(lease, options) end
 ---@field timeout_ms_max? number
 ---@field [string] kvserver.unknown_option
 
---- Lists the leases that the token may use: `leases` = {{lease=, ttl_ms=, expires_in_ms=, keys_count=}, ...}. If `next`
---- is not "", there can be more: call the function again with `after` = `next`.
---- * `options`: after, limit, and the options of every read
+--- Lists the leases that the token may use: `leases` = {{lease=, ttl_ms=, expires_in_ms=, keys_count=}, ...}. It has
+--- pages, like `scan`.
+--- * `options`: after, limit
 ---@param options? kvserver.Client.leases.options
 ---@return table?, string?, string?
 function Client:leases(options) end
@@ -549,7 +542,7 @@ function Client:status(options) end
 
 --- Lists the largest folders below a prefix: `folders` = {{folder=, keys=, bytes=}, ...}. `folders_count`, `keys` and
 --- `bytes` are the totals.
---- * `options`: prefix, limit, and the options of every read
+--- * `options`: prefix, limit
 ---@param options? kvserver.Client.usage.options
 ---@return table?, string?, string?
 function Client:usage(options) end

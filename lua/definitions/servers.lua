@@ -31,17 +31,16 @@
 --- If true, a [power cut](#power-cuts) discards unsynced data, and disks can be slowed down. `memory` turns this off.
 ---@field power_cuts? boolean
 ---@field put? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- With `"stale"`, reads may return old values, so checks ignore them. `c.kv` and the final reads of checks first write
---- a key and wait until the node returns it.
+--- With `"stale"`, reads may return old values, so checks ignore them and milestone 4 is skipped. `c.kv` and final
+--- reads first write a key and wait until the node returns it.
 ---@field reads? "linearizable"|"stale"
 ---@field ready? (fun(http: kvserver.ServerHttp): boolean)|false
---- Time added to every time limit, like `--slack`. Use it if elections are slow.
+--- Time added to every time limit. Use it if elections are slow.
 ---@field slack? kvserver.duration
---- How long a node may take to start listening. For a node that waits for its peers, the timeout restarts when it can
---- reach a majority or, at its first start, when all nodes have started.
+--- How long a node may take to start listening, counted from when its peers are available.
 ---@field start_within? kvserver.duration
 ---@field status? (fun(http: kvserver.ServerHttp): table|false|nil)|false
---- If true, a node can rejoin with an empty data directory after `n:wipe()`.
+--- If true, a node can rejoin with an empty data directory.
 ---@field wipe? boolean
 ---@field [string] kvserver.unknown_option
 
@@ -70,17 +69,16 @@
 --- If true, a [power cut](#power-cuts) discards unsynced data, and disks can be slowed down. `memory` turns this off.
 ---@field power_cuts? boolean
 ---@field put? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- With `"stale"`, reads may return old values, so checks ignore them. `c.kv` and the final reads of checks first write
---- a key and wait until the node returns it.
+--- With `"stale"`, reads may return old values, so checks ignore them and milestone 4 is skipped. `c.kv` and final
+--- reads first write a key and wait until the node returns it.
 ---@field reads? "linearizable"|"stale"
 ---@field ready? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): boolean)|false
---- Time added to every time limit, like `--slack`. Use it if elections are slow.
+--- Time added to every time limit. Use it if elections are slow.
 ---@field slack? kvserver.duration
---- How long a node may take to start listening. For a node that waits for its peers, the timeout restarts when it can
---- reach a majority or, at its first start, when all nodes have started.
+--- How long a node may take to start listening, counted from when its peers are available.
 ---@field start_within? kvserver.duration
 ---@field status? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): table|false|nil)|false
---- If true, a node can rejoin with an empty data directory after `n:wipe()`.
+--- If true, a node can rejoin with an empty data directory.
 ---@field wipe? boolean
 ---@field [string] kvserver.unknown_option
 

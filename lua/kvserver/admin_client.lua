@@ -115,7 +115,7 @@ end
 
 --- Sends a command and waits for the response.
 -- @tparam string name the name of the command (`man kvserver` lists them)
--- @param ... the arguments of the command
+-- @param ...
 -- @return the result; or nil and an error message. The message is the error of the command, "timeout", or the reason
 -- why the connection is closed
 function Client:call(name, ...)
@@ -133,8 +133,7 @@ function Client:call(name, ...)
   return result, why
 end
 
---- Closes the connection. Pending and later calls of Client:call return nil and an error message. Closing the
--- connection again has no effect.
+--- Closes the connection. Pending and later calls of Client:call return nil and an error message.
 function Client:close()
   give_up(self, "the connection is closed")
 end

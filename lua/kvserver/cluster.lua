@@ -31,8 +31,7 @@ Cluster.__index = Cluster
 
 local clusters_count = 0
 
---- Returns a loopback address that is derived from the process id and a counter. Other clusters on this machine are
--- unlikely to use the same address, so the nodes can have fixed ports.
+--- Returns a loopback address that other clusters are unlikely to use, so the nodes can have fixed ports.
 -- @treturn string
 function M.own_host()
   clusters_count = clusters_count + 1

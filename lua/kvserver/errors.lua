@@ -1,5 +1,5 @@
 --- The classes of errors of the HTTP API. A class tells a client whether its request had an effect, and whether a retry
--- can succeed. All Lua clients use this table.
+-- can succeed.
 --
 --     local response <const>, kind = c:put("k", "v")
 --     if errors.class(response, kind) == "temporary" then print "nothing was done; try again" end
@@ -56,7 +56,7 @@ function M.class(response, kind)
 end
 
 --- Returns whether the same request can succeed later, or at another node. The caller must know that a retry is safe.
--- @tparam ?table response the response; nil if there is none
+-- @tparam ?table response as for `class`
 -- @tparam[opt] string kind the kind of the failure, if there is no response
 -- @treturn boolean true for the classes "temporary" and "unknown"
 function M.can_retry(response, kind)
@@ -98,7 +98,7 @@ function M.raise(kind, text)
 end
 
 --- Returns the kind of an error.
--- @param why an error value
+-- @param why
 -- @treturn ?string nil unless the value is a failure with a kind
 function M.kind_of(why)
   return getmetatable(why) == Failure and why.kind or nil

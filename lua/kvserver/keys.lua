@@ -6,10 +6,9 @@
 --     kv.put("greeting", "hello")
 --     if kv.cas("greeting", "hello", "bye") then print(kv.get "greeting") end
 --
--- The functions are `get`, `put`, `delete`, `cas`, `add`, `update`, `mget`, `mput`, `mdelete`, `scan` and `txn`. Their
--- arguments and results are those of [c.kv](scenario-verbs.md) in a scenario. Reads are linearizable, and writes are
--- synchronous. An error is a string with the position of the call, the name of the command and the cause, such as
--- "job.lua:3: kv.put: condition_failed: the key exists, and has the version 7".
+-- The functions are those of [c.kv](scenario-verbs.md#keys) in a scenario. An error is a string with the position of
+-- the call, the name of the command and the cause, such as "job.lua:3: kv.put: condition_failed: the key exists, and
+-- has the version 7".
 local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"

@@ -149,11 +149,12 @@ function Process:kill(signal)
   if signal == "sigstop" then M.pause(self.pid) else self.handle:kill(signal or "sigkill") end
 end
 
---- Sends SIGSTOP to a process, and to each of its threads. The kernel gives the signal of a process to one thread, and
--- the others keep running until that thread has handled it. A thread that waits for a disk does so only afterwards.
+--- Sends SIGSTOP to a process, and to each of its threads.
 -- @tparam integer pid
 -- @treturn boolean false if the process has not got the signal
 function M.pause(pid)
+  -- The kernel gives the signal of a process to one thread, and the others keep running until that thread has handled
+  -- it. A thread that waits for a disk does so only afterwards.
   if not uv.kill(pid, "sigstop") then return false end
   local threads <const> = files.visible_names(("/proc/%d/task"):format(pid))
   for _, thread in ipairs(threads) do program.stop_thread(pid, tonumber(thread)) end

@@ -15,7 +15,7 @@ local M = {}
 
 --- Starts a task.
 -- @tparam function f
--- @param ... the arguments of f
+-- @param ...
 -- @return a handle. `:join()` waits for the end of the task, and returns the results of f or raises its error.
 -- `:cancel()` ends the task at its current wait, and closes its `<close>` variables. `:status()` returns "ready",
 -- "running", "waiting", "done", "failed", "cancelling" or "cancelled". If f raises an error and no task calls
@@ -41,7 +41,7 @@ local Event = {}
 Event.__index = Event
 
 --- Creates an event. A libuv callback can use it to pass values to a task.
--- @return the event: `:set(...)`, `:is_set()`, `:wait([timeout_ms])`
+-- @return the event
 function M.event()
   return setmetatable({ waiters = setmetatable({}, { __mode = "k" }), waits_count = 0 }, Event)
 end

@@ -4,11 +4,10 @@
 --     for event in changes do print(event.index, event.changes[1].key) end
 --     print(changes.why)   --> "compacted": changes are missing from the cluster's history, so read the keys again
 --
--- A watch retries temporary errors without a time limit, and leaves a silent node after about four seconds. If a node
--- lacks the next changes, the watch asks the other members, and ends with "compacted" only if none of them sends these
--- changes. It ends with "other_cluster" if the cluster was replaced, for example restored from a backup. In both cases,
--- read the keys again.
---
+-- A watch retries temporary errors without a time limit, and leaves a silent node. It ends with "compacted" only if no
+-- member has the next changes. It ends with "other_cluster" if the cluster was replaced, for example restored from a
+-- backup. In both cases, read the keys again.
+
 -- kvserver.client and the clients of scenarios use this module.
 local errors = require "kvserver.errors"
 local signature = require "kvserver.base.signature"

@@ -51,6 +51,17 @@ function M.tag_text(tag, text)
   return meaning ~= "" and ("`%s`: %s"):format(name, meaning) or nil
 end
 
+--- Formats a result for a page of the manual, which names only the type of a table or of a value that can be nil.
+-- @tparam string text the result of `tag_text`, such as "string: the secret"
+-- @treturn ?string such as "returns the secret"; nil if the text is only a type
+function M.result_text(text)
+  if not text:find " " then return nil end
+  local kind <const>, meaning <const> = text:match "^(%S+): (.*)"
+  if not kind or kind == "table" then return "returns " .. text end
+  if kind:find "^%?" then return ("returns %s or nil: %s"):format(kind:sub(2), meaning) end
+  return "returns " .. meaning
+end
+
 --- Breaks a text into lines.
 -- @tparam string text
 -- @tparam string indent the beginning of all lines but the first

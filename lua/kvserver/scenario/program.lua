@@ -166,12 +166,11 @@ local function on_end(self, code)
   if code ~= 0 and not self.may_fail then self.world:fail(M.failure(self, ("exited with %d"):format(code))) end
 end
 
---- Starts a command, such as your own program. The command finds the cluster in the environment: KVSERVER_URL and
--- CONSUL_HTTP_ADDR name one node, and KVSERVER_ENDPOINTS and ETCDCTL_ENDPOINTS list all nodes. If it exits with a code
--- other than 0, the scenario fails. Its processes are killed when it exits, and at the end of the scenario.
+--- Starts a command, such as your own program. It finds the cluster in the environment, as under --test. If it exits
+-- with a code other than 0, the scenario fails. Its processes are killed when it exits, and at the end of the scenario.
 -- @verb c:program{"python3", "app.py", name=, via=, env=, cwd=, token=, may_fail=false}
 -- @tparam table cluster
--- @tparam table spec the command and its arguments, and the options below
+-- @tparam table spec
 -- @tparam string spec.name the name in the history and in the report (default: such as "app.py")
 -- @tparam node spec.via the node of KVSERVER_URL and CONSUL_HTTP_ADDR (default: the leader)
 -- @tparam table spec.env more environment variables; false removes one

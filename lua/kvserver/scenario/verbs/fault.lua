@@ -356,9 +356,9 @@ end
 -- @tparam table spec
 -- @tparam string spec.kind such as "lose_response"
 -- @tparam string spec.method only requests with this method
--- @tparam string spec.path only requests with this path, without the query. A `*` at the end stands for any rest
--- @tparam string spec.key only requests with this key, also inside a transaction. It is percent-encoded like a path,
--- and `*` stands for any one part between slashes
+-- @tparam string spec.path only requests with this path, without the query
+-- @tparam string spec.key only requests with this key, also inside a transaction. Paths and keys are written as for
+-- [--fault](request-faults.md#name-a-fault)
 -- @tparam integer spec.count the fault hits the request with this number among the matching ones
 -- @tparam number spec.times the number of matching requests in a row that the fault hits; can be math.huge
 -- @tparam table spec.client only the requests of this program or client

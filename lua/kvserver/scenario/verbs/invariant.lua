@@ -152,8 +152,8 @@ local function conclude(self)
 end
 
 --- Declares a condition on the keys with a prefix. It is checked now, and after every committed write or expiry that
--- changes one of them, until the scenario ends. A transaction or batch is one change. The run is undecided if a state
--- may have been missed, so it needs a leader at its end, or at a final c:stop.
+-- changes one of them, until the scenario ends. A transaction or batch is one change. It needs a leader at the end, or
+-- at a final c:stop.
 -- @verb c:invariant(name, prefix, f)
 -- @tparam table cluster
 -- @tparam string name
