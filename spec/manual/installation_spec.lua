@@ -161,7 +161,9 @@ describe("the alert rules", function()
     local defined <const>, listed <const>, tested <const> = {}, {}, {}
     for name, severity in rules:gmatch "alert: (%w+).-severity: (%l+)" do defined[name] = severity end
     local section <const> = examples.open("src/manual/monitoring.md"):section "Alerts"
-    for name, severity in section:gmatch "\n| `(%w+)` | (%l+) |" do listed[name] = severity end
+    for names, severity in section:gmatch "\n| (`[^|]+) | (%l+) |" do
+      for name in names:gmatch "`(%w+)`" do listed[name] = severity end
+    end
     local tests <const> = directory.read_file "spec/install/alerts_test.yml"
       .. directory.read_file "spec/install/backup_alert_test.yml"
     for name in tests:gmatch 'alertname="(%w+)"' do
