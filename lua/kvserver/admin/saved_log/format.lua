@@ -1,7 +1,15 @@
---- The bytes of a saved log, which `kvctl backup DIR --follow` writes. src/manual/reference/data-directory.md has the
--- layout.
+--- The bytes of a saved log, which `kvctl backup DIR --follow` writes. src/manual/reference/data-directory.md lists
+-- the files.
 --
 --     for record in format.records(file, stream) do print(record.after, record.last) end
+--
+-- A log file has a PREFIX, a HEAD and RECORDs, and SAVED has a PREFIX and an END. Each block is its fields, little
+-- endian and with text padded with NUL, and then their checksum (XXH3-64, seed 0). Times are milliseconds since 1970.
+--
+-- A head has the end of the previous file, the position before its first record, and perhaps a backup. A position
+-- beyond the previous end marks a gap. A record is followed by the entries from `after` + 1 to `last`, each with a
+-- term, a size and a command. Only the last record of a poll has a level, a digest and `members`. A file ends where the
+-- next head says, or else where SAVED says; later bytes are the torn end of a crash.
 --
 -- A POSITION is a state of the cluster at the end of a poll:
 --
