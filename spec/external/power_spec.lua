@@ -5,7 +5,7 @@ local external = require "spec.support.external"
 local kv = require "kvserver.scenario"
 local mock = require "spec.support.mock_server"
 local process = require "kvserver.process"
-local program = require "kvserver.program"
+local power = require "kvserver.power"
 local servers = require "kvserver.servers"
 local ways = require "spec.external.power.ways"
 
@@ -48,9 +48,9 @@ describe("the features of a disk", function()
   end)
 
   it("are missing if the system forbids the watching; a power cut is then a kill, with the reason", function()
-    local can_watch_syncs <const> = program.can_watch_syncs
-    finally(function() program.can_watch_syncs = can_watch_syncs end)
-    function program.can_watch_syncs() return false, "no seccomp" end
+    local can_watch_syncs <const> = power.can_watch_syncs
+    finally(function() power.can_watch_syncs = can_watch_syncs end)
+    function power.can_watch_syncs() return false, "no seccomp" end
     local result <const> = expect("pass", nil, after_script "true", function(c)
       assert.same({ false, "kvserver cannot watch syncs here: no seccomp" }, { c:can "lose_unsynced" })
       c:node(1):kill(CUT)

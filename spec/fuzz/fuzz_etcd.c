@@ -11,6 +11,7 @@
 #include "etcd_messages.h"
 #include "httpapi/etcd/etcd.h"
 #include "httpapi/etcd/internal.h"
+#include "lab/bindings/bindings.h"
 #include "script/vm/vm.h"
 
 enum { CALLS_MAX = 32 };
@@ -55,7 +56,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   lua_State *L = luaL_newstate();
   CHECK(L != NULL && lua_checkstack(L, 3 * CALLS_MAX + LUA_MINSTACK));
   luaL_openlibs(L);
-  preload_install(L);
+  preload_install(L, lab_modules);
   check_status(L, luaL_loadfile(L, "spec/fuzz/etcd.lua"));
   int calls = 0;
   for (input = bytes_make(data, size); input.len > 0 && calls < CALLS_MAX; calls++)

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "lab/bindings/bindings.h"
 #include "script/vm/vm.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -42,7 +43,7 @@ static lua_State *open_state(void) {
   lua_State *L = luaL_newstate();
   CHECK(L != NULL);
   luaL_openlibs(L);
-  preload_install(L);
+  preload_install(L, lab_modules);
   check_status(L, luaL_loadfile(L, "spec/fuzz/import.lua"));
   check_status(L, lua_pcall(L, 0, 1, 0));
   lua_sethook(L, count_step, LUA_MASKLINE, 0);

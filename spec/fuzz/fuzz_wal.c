@@ -10,10 +10,10 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "lab/sim/disk/simdisk.h"
 #include "raft/storage/wal.h"
 #include "raft/storage/wal_format.h"
 #include "raft/storage/wal_scan.h"
-#include "sim/disk/simdisk.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -1,8 +1,8 @@
--- Tests the power cut of src/process/power with shell commands. `sync FILE` calls fsync, and `sync -d FILE` fdatasync.
+-- Tests the power cut of src/lab/power with shell commands. `sync FILE` calls fsync, and `sync -d FILE` fdatasync.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local processes = require "kvserver.world.processes"
-local program = require "kvserver.program"
+local power = require "kvserver.power"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -24,7 +24,7 @@ local function new_machine(setup)
   local self <const> = setmetatable({ dir = directory.new(), output = "", ended = task.event() }, Machine)
   self.data = self.dir.path .. "/data"
   shell(self.dir.path, "mkdir data outside; cd data; " .. (setup or ""))
-  self.watch, self.socket = assert(program.watch_syncs(self.data))
+  self.watch, self.socket = assert(power.watch_syncs(self.data))
   return self
 end
 
@@ -291,7 +291,7 @@ for fd in 99, 1: print(libc.fsync(fd), ctypes.get_errno(), end=" ")]])
 
   it("cannot watch another one, and gets the reason", function()
     local machine <close> = new_machine()
-    machine:start(([[echo 'print(require("kvserver.program").can_watch_syncs())' | %s -]])
+    machine:start(([[echo 'print(require("kvserver.power").can_watch_syncs())' | %s -]])
       :format(texts.shell_word(process.self())))
     machine:finish()
     assert.matches("^false\tanother program already watches the system calls", machine.output)

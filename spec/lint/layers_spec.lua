@@ -10,13 +10,30 @@ end
 describe("the layers of the Lua modules", function()
   it("let a module require its own layer, lower layers and the modules in C", function()
     assert.same({ "", 0 }, check {
-      ["world/a"] = 'require "kvserver.world.b"\nrequire "kvserver.client"\nrequire "kvserver.sim"\n',
+      ["lab/world/a"] = 'require "kvserver.world.b"\nrequire "kvserver.client"\nrequire "kvserver.sim"\n',
     })
   end)
 
   it("refuse a higher layer, also inside a function", function()
     assert.same({ "kvserver/base/a.lua:2: kvserver.node.options is in the layer node, which is above base\n", 1 },
       check { ["base/a"] = 'local function f()\n  return require("kvserver.node.options").rows\nend\n' })
+  end)
+
+  it("keep the store from requiring the laboratory, except in the command line", function()
+    for _, module in ipairs { "sim", "world.a" } do
+      local text <const> = ('require "kvserver.%s"'):format(module)
+      local output <const>, code <const> = table.unpack(check { ["tools/serve"] = text })
+      assert.matches("^kvserver/tools/serve.lua:1: kvserver.[%w.]+ is in the layer %a+, which is above tools", output)
+      assert.equal(1, code)
+      assert.same({ "", 0 }, check { ["tools/cli"] = text })
+    end
+  end)
+
+  it("refuse a file on the wrong side of the folder lab/", function()
+    for _, name in ipairs { "world/a", "lab/base/a" } do
+      local message <const> = "expected the modules of the laboratory, and no others, in kvserver/lab/"
+      assert.same({ ("kvserver/%s.lua:1: %s\n"):format(name, message), 1 }, check { [name] = "return {}\n" })
+    end
   end)
 
   it("refuse a cycle inside a layer", function()

@@ -14,6 +14,7 @@ describe("require", function()
         local _, where = require("kvserver." .. name)
         assert(where == "lua/kvserver/" .. name .. ".lua", where)
       end
+      assert(select(2, require "kvserver.cluster") == "lua/kvserver/lab/cluster.lua")
       require "argparse"
       print "all"
     ]]

@@ -121,7 +121,7 @@ end)
 
 describe("the architecture", function()
   local PAGES <const> = { "src/README.md", "src/httpapi/README.md", "src/kvsm/README.md", "src/raft/README.md",
-    "src/sim/README.md", "src/writer/README.md", "lua/kvserver/README.md" }
+    "src/lab/README.md", "src/writer/README.md", "lua/kvserver/README.md" }
   local sources
 
   -- Checks the names in a paragraph or a table row, and returns those that do not exist. A name in a table row must

@@ -2,7 +2,7 @@
 -- would give a false verdict, or a misleading message.
 --
 -- The format is as in list.lua. An edit can also change a file in scenarios/.
-local LUA <const> = "lua/kvserver/"
+local LUA <const> = "lua/kvserver/lab/"
 local WORLD <const> = LUA .. "world/external.lua"
 local PARTS <const> = LUA .. "world/external/"
 local MILESTONES <const> = "scenarios/milestones/"

@@ -1,7 +1,7 @@
 --- Mistakes in the power cuts of other servers. Each would give a false verdict, or change a file that is not the
 -- node's. The format is as in external.lua.
-local IMAGE <const>, WATCH <const> = "src/process/power/image.c", "src/process/power/power.c"
-local WORLD <const>, DISKS <const> = "lua/kvserver/world/external.lua", "lua/kvserver/world/external/disks.lua"
+local IMAGE <const>, WATCH <const> = "src/lab/power/image.c", "src/lab/power/power.c"
+local WORLD <const>, DISKS <const> = "lua/kvserver/lab/world/external.lua", "lua/kvserver/lab/world/external/disks.lua"
 
 local mutants <const> = {}
 

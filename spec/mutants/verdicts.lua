@@ -1,6 +1,6 @@
 --- Mistakes in the Lua code on which the verdict of a scenario rests. Each would give a false verdict, a wrong exit
 -- code or a wrong history. The format is as in list.lua.
-local LUA <const> = "lua/kvserver/"
+local LUA <const> = "lua/kvserver/lab/"
 local SCENARIO <const> = LUA .. "scenario/"
 local RUN <const> = SCENARIO .. "run/"
 
@@ -136,7 +136,7 @@ add("unjoined-failure-stays", "an error that nobody has joined also fails the ne
 
 add("event-set-twice", "a second event:set replaces the values, such as a failure",
   "lua_vm/task", "gives them the values from the first call to event:set",
-  LUA .. "task.lua", "  if self.values then return end\n", "")
+  "lua/kvserver/task.lua", "  if self.values then return end\n", "")
 
 -- ---- the runner ----
 

@@ -5,8 +5,8 @@
 #include <lua.h>
 
 #include "faults/disk.h"
+#include "lab/sim/disk/simdisk.h"
 #include "raft/storage/disk.h"
-#include "sim/disk/simdisk.h"
 
 /* A reference-counted disk. Its users are its userdata, its open files, and objects of other bindings. Lua can finalize
  * the users in any order, so the last user closes the disk. */

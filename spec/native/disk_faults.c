@@ -1,4 +1,4 @@
-/* The additional methods of simulated disks (sim/disk/simdisk.h).
+/* The additional methods of simulated disks (lab/sim/disk/simdisk.h).
  *
  *   disk.simulate{seed =, capacity = bytes | nil, torn = 0 .. 1}   all fields are optional. `torn` is the fraction of
  *                      the surviving unsynced sectors that are written only in part

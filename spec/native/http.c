@@ -40,9 +40,9 @@
 #include <lua.h>
 
 #include "http/connection.h"
+#include "lab/bindings/lua_http.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
-#include "script/bindings/parts/lua_http.h"
 #include "types/limits.h"
 
 int luaopen_native_http(lua_State *L);

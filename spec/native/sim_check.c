@@ -1,5 +1,5 @@
-/* native.sim_check: tests for the checks of the simulator (sim/check/check.h). Most cases violate a guarantee of Raft,
- * and the checks must report this violation.
+/* native.sim_check: tests for the checks of the simulator (lab/sim/check/check.h). Most cases violate a guarantee of
+ * Raft, and the checks must report this violation.
  *
  *   local cases = require "native.sim_check"
  *   cases["two nodes lead in one term"]()   -> the text of the violation
@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "sim/check/check.h"
+#include "lab/sim/check/check.h"
 #include "types/command.h"
 
 enum { NODES = 3 };

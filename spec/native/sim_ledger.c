@@ -1,5 +1,5 @@
-/* native.sim_ledger: tests for the ledger of the simulator (sim/check/ledger.h). When a node starts, the ledger checks
- * whether a crash could have left the disk in the state that the node finds.
+/* native.sim_ledger: tests for the ledger of the simulator (lab/sim/check/ledger.h). When a node starts, the ledger
+ * checks whether a crash could have left the disk in the state that the node finds.
  *
  *   local cases = require "native.sim_ledger"
  *   local possible, more = cases["exactly the durable entries"]()
@@ -11,7 +11,7 @@
 #include <lauxlib.h>
 #include <lua.h>
 
-#include "sim/check/ledger.h"
+#include "lab/sim/check/ledger.h"
 
 enum { ENTRIES = 5, DURABLE = 2, TERM_2_FROM = 3 };
 

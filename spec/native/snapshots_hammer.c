@@ -17,10 +17,10 @@
 
 #include "base/check.h"
 #include "binding.h"
+#include "lab/sim/disk/simdisk.h"
 #include "raft/storage/memory.h"
 #include "raft/storage/snapshot_files.h"
 #include "script/bindings/lua_values.h"
-#include "sim/disk/simdisk.h"
 
 int luaopen_native_snapshots_hammer(lua_State *L);
 

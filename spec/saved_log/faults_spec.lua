@@ -10,7 +10,7 @@ local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local processes = require "kvserver.world.processes"
-local program = require "kvserver.program"
+local power = require "kvserver.power"
 local report = require "kvserver.admin.saved_log.report"
 local saved_log = require "spec.support.saved_log"
 local seeded = require "spec.support.seeded"
@@ -50,7 +50,7 @@ local WRITERS <const> = {
 local function start_kvctl(path, env)
   local self <const> = { stderr = "", ended = task.event() }
   local watch, syncs
-  if program.can_watch_syncs() then watch, syncs = assert(program.watch_syncs(path)) end
+  if power.can_watch_syncs() then watch, syncs = assert(power.watch_syncs(path)) end
   local child <const> = processes.start {
     args = { kvctl.PATH, "backup", path, "--follow", "--timeout", "1m" }, env = env, syncs = syncs,
     on_output = function(name, bytes) self.stderr = self.stderr .. (name == "stderr" and bytes or "") end,

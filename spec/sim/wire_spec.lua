@@ -1,4 +1,4 @@
--- Tests worlds with `wire`: the TCP between their nodes (src/sim/tcp.c), their recording, and their refusals.
+-- Tests worlds with `wire`: the TCP between their nodes (src/lab/sim/tcp.c), their recording, and their refusals.
 local consul = require "spec.support.consul"
 local json = require "kvserver.json"
 local metrics = require "spec.support.metrics"

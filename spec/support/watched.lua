@@ -1,7 +1,7 @@
 --- For the specs of power cuts for other programs.
 --
 --     local it <const> = watched.only_if_allowed(it, pending)
-local program = require "kvserver.program"
+local power = require "kvserver.power"
 
 local M = {}
 
@@ -10,7 +10,7 @@ local M = {}
 -- @tparam function pending
 -- @treturn function
 function M.only_if_allowed(it, pending)
-  local is_allowed <const>, why <const> = program.can_watch_syncs()
+  local is_allowed <const>, why <const> = power.can_watch_syncs()
   if is_allowed then return it end
   return function(title) pending(("%s (%s)"):format(title, why)) end
 end

@@ -1,5 +1,5 @@
 --- Shows that a refactoring has kept the behaviour: runs simulated scenarios in this program and in the program of
--- another built tree, the base, and compares their verdicts and trace digests (src/sim/trace.h).
+-- another built tree, the base, and compares their verdicts and trace digests (src/lab/sim/trace.h).
 --
 --     make same-traces BASE=HEAD ARGS="--only lock,watch --seeds 1..3"
 --     build/kvserver --script spec/traces/compare.lua --base ../old

@@ -1,5 +1,5 @@
 /* The inside of the event loop, and what it needs from a back end: time, timers, sockets and threads. io/uv/ gets them
- * from libuv and the kernel, io/virtual/ from the simulator. All other code in src/io/ is the same for both. Only the
+ * from libuv and the kernel, lab/virtual/ from the simulator. All other code in src/io/ is the same for both. Only the
  * files in src/io/ use this header. */
 #ifndef KV_IO_BACKEND_H
 #define KV_IO_BACKEND_H

@@ -1,4 +1,4 @@
-/* The event loop. It runs on libuv, or in the simulator (io/virtual/virtual.h). After the callbacks of each turn, it
+/* The event loop. It runs on libuv, or in the simulator (lab/virtual/virtual.h). After the callbacks of each turn, it
  * runs its hooks in the order in which they were added.
  * The parts of a node do their work in these hooks, in batches (src/README.md, A turn of the loop). Only one
  * thread may use a loop. Files that use libuv directly get its uv_loop_t from io_loop_uv. */

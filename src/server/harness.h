@@ -1,5 +1,5 @@
 /* Lets the simulator run a server, and watch it. The server's loop replaces time, sockets and threads
- * (io/virtual/virtual.h). The harness replaces the data directory, because the simulator injects faults into single
+ * (lab/virtual/virtual.h). The harness replaces the data directory, because the simulator injects faults into single
  * disk calls. It also replaces the transport to the other members, or watches the server's own. */
 #ifndef KV_SERVER_HARNESS_H
 #define KV_SERVER_HARNESS_H

@@ -96,8 +96,8 @@ void etcd_path_fail(struct etcd_path *path);
 /* Returns whether a comparison is true for a key. The versions of a missing key are 0. */
 bool etcd_compare(const struct etcd_item *item, const struct key_versions *versions, struct bytes value);
 
-/* The result of the command has `succeeded`. Its `results` are numbers of 8 bytes, little endian: the last change before
- * the command, and then in the order of execution: for a deletion, how many keys it has deleted; for a nested
+/* The result of the command has `succeeded`. Its `results` are numbers of 8 bytes, little endian: the last change
+ * before the command, and then in the order of execution: for a deletion, how many keys it has deleted; for a nested
  * transaction, 1 if it has succeeded, or 0. */
 
 #endif

@@ -1,5 +1,5 @@
 // @ts-check
-// `make reference` generates this file from the field `texts` of the rows in lua/kvserver/world/faults.lua.
+// `make reference` generates this file from the field `texts` of the rows in lua/kvserver/lab/world/faults.lua.
 
 /** @type {Record<string, {text: string, endedBy?: string, ending?: string, isMinor?: boolean}>} */
 export const FAULT_TEXTS = {

@@ -1,4 +1,4 @@
-// The laboratory: a page that controls a simulated cluster. The program (lua/kvserver/scenario/lab.lua) executes each
+// The laboratory: a page that controls a simulated cluster. The program (lua/kvserver/lab/scenario/lab.lua) executes each
 // command, and sends the new records of the run.
 
 import { Run } from "./run.js";

@@ -104,7 +104,8 @@ local function is_required_by_program()
     local frame <const> = debug.getinfo(level, "S")
     if not frame then return false end
     if frame.what ~= "C" then
-      local name <const> = frame.source:match "^@lua/(.*)%.lua$"
+      if mistake.is_own(frame.source) then return true end
+      local name <const> = frame.source:match "^@lua/(.*)%.lua$" -- an embedded library
       return name ~= nil and type(package.searchers[EMBEDDED_SEARCHER]((name:gsub("/", ".")))) == "function"
     end
   end

@@ -10,7 +10,7 @@ M.PATH = "src/ui/fault_texts.js"
 local WIDTH <const> = 120
 local HEAD <const> = [[
 // @ts-check
-// `make reference` generates this file from the field `texts` of the rows in lua/kvserver/world/faults.lua.
+// `make reference` generates this file from the field `texts` of the rows in lua/kvserver/lab/world/faults.lua.
 
 /** @type {Record<string, {text: string, endedBy?: string, ending?: string, isMinor?: boolean}>} */
 export const FAULT_TEXTS = {

@@ -1,5 +1,5 @@
 /* The interface to the disk, for the write-ahead log and the snapshot files. Implementations: real files (io/disk.c),
- * and a simulated disk with crashes, torn sectors and failures (sim/disk/simdisk.c).
+ * and a simulated disk with crashes, torn sectors and failures (lab/sim/disk/simdisk.c).
  *
  * The functions block. Any thread may call them. Calls for the same file must not overlap, except that `sync` may run
  * during another call. Names are relative to the root directory of the disk, with '/' as the separator.

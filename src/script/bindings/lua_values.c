@@ -34,25 +34,28 @@ void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods) 
   lua_pop(L, 1);
 }
 
-void lua_check_signature(lua_State *L, int arg, const char *name) {
+void lua_check_signature_in(lua_State *L, int arg, const char *module, const char *name) {
   if (lua_isnone(L, arg))
     lua_pushnil(L);
   else
     lua_pushvalue(L, arg);
-  static const char checkers_key = 0;
-  if (lua_rawgetp(L, LUA_REGISTRYINDEX, &checkers_key) == LUA_TNIL) {
+  if (lua_getfield(L, LUA_REGISTRYINDEX, module) == LUA_TNIL) {
     lua_getglobal(L, "require");
-    lua_pushliteral(L, "kvserver.base.bindings");
+    lua_pushstring(L, module);
     lua_call(L, 1, 1);
     lua_getfield(L, -1, "checkers");
     lua_copy(L, -1, -3);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &checkers_key);
+    lua_setfield(L, LUA_REGISTRYINDEX, module);
     lua_pop(L, 1);
   }
   lua_getfield(L, -1, name);
   lua_pushvalue(L, -3);
   lua_call(L, 1, 0);
   lua_pop(L, 2);
+}
+
+void lua_check_signature(lua_State *L, int arg, const char *name) {
+  lua_check_signature_in(L, arg, "kvserver.base.bindings", name);
 }
 
 uint64_t lua_check_natural(lua_State *L, int arg) {

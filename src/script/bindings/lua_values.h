@@ -21,6 +21,8 @@ void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods);
 
 /* Raises an error unless the table of options at `arg` fits the signature `name` in lua/kvserver/base/bindings.lua. */
 void lua_check_signature(lua_State *L, int arg, const char *name);
+/* The same, with the `checkers` of another Lua module. */
+void lua_check_signature_in(lua_State *L, int arg, const char *module, const char *name);
 
 /* Returns the integer at `arg`. Raises an error if it is negative. */
 uint64_t lua_check_natural(lua_State *L, int arg);

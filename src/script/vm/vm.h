@@ -8,13 +8,13 @@
 #include "base/list.h"
 #include "io/loop.h"
 
-#include <lua.h>
+#include <lauxlib.h>
 #include <stdbool.h>
 #include <stdint.h>
 
 /* Runs the command line (main in lua/kvserver/tools/cli.lua) as a task, closes everything and returns the exit code.
- * Does not return if Lua calls os.exit. */
-int script_main(int argc, char **argv);
+ * Does not return if Lua calls os.exit. Borrows `more_modules`: see preload_install. */
+int script_main(int argc, char **argv, const luaL_Reg *more_modules);
 
 /* ---- for the other files of src/script ---- */
 
@@ -68,8 +68,9 @@ void script_request_exit(struct script_vm *vm, int code);
 /* Closes everything and ends the process. Must not be called inside a turn of the loop. */
 _Noreturn void script_exit(struct script_vm *vm);
 
-/* Makes `require` find the modules that are embedded in the program. */
-void preload_install(lua_State *L);
+/* Makes `require` find the embedded Lua modules, the store's C modules, and the C modules in `more_modules`, whose
+ * last row has a NULL name. */
+void preload_install(lua_State *L, const luaL_Reg *more_modules);
 /* Loads the code of these modules without running it, so that a later `require` only has to run it. */
 void preload_load_ahead(lua_State *L);
 /* Called from Lua with a module name. Returns the text of that embedded module; nil if it is missing or compiled. */

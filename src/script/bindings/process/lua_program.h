@@ -11,7 +11,6 @@ char **lua_program_push_arguments(lua_State *L, int table);
 void lua_program_add_files(lua_State *L);
 void lua_program_add_memory(lua_State *L);
 void lua_program_add_names(lua_State *L);
-void lua_program_add_power(lua_State *L);
 void lua_program_add_supervisor(lua_State *L);
 
 #endif
