@@ -6,4 +6,4 @@ files["lua/admin"] = { read_globals = { "about", "access", "connect", "nodes", "
 files["lua/install/backup-hooks.lua"] = { read_globals = { "backup", "every", "prune_backups" } } -- hooks
 files["lua/install/leader-hooks.lua"] = { read_globals = { "access", "cluster", "every", "ping", "raft", "status" } }
 files["scenarios"] = { std = "+busted" } -- luassert
-files["lua/definitions"] = { ignore = { "1", "2", "631" } } -- declarations for editors, without code
+files["lua/install/definitions"] = { ignore = { "1", "2", "631" } } -- declarations for editors, without code

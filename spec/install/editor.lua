@@ -1,4 +1,4 @@
--- Tries lua/definitions and .luarc.json with lua-language-server. `make test-editor` runs this file.
+-- Tries the definitions for editors and .luarc.json with lua-language-server. `make test-editor` runs this file.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
@@ -55,7 +55,8 @@ local MISTAKES <const> = {
 local function findings(sources)
   local dir <close> = directory.new()
   local settings <const> = json.decode(directory.read_file ".luarc.json")
-  settings["workspace.library"][1] = uv.fs_realpath(settings["workspace.library"][1])
+  local library <const> = settings["workspace.library"]
+  for i, path in ipairs(library) do library[i] = path:find "^%$" and path or assert(uv.fs_realpath(path)) end
   dir:write(".luarc.json", json.encode(settings))
   for i, source in ipairs(sources) do dir:write(("s%d.lua"):format(i), source) end
   local ended <const> = process.run { timeout_ms = 300000, args = {

@@ -1,6 +1,7 @@
 -- Tests the files that `make install` installs.
 
 local cluster = require "kvserver.cluster"
+local definitions = require "spec.manual.reference.definitions"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
@@ -40,7 +41,12 @@ describe("make install", function()
   end)
 
   it("installs the definitions for editors", function()
-    assert.same(files.list "lua/definitions", files.list(home.path .. PREFIX .. "/share/kvserver/definitions"))
+    local expected <const>, installed <const> = definitions.files(), {}
+    expected["objects.lua"] = directory.read_file "lua/install/definitions/objects.lua"
+    for _, name in ipairs(files.list(home.path .. PREFIX .. "/share/kvserver/definitions")) do
+      installed[name] = read("/share/kvserver/definitions/" .. name)
+    end
+    assert.same(expected, installed)
   end)
 
   it("installs a program that runs", function()

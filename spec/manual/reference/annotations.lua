@@ -24,7 +24,7 @@ local SIMPLE <const> = {
 -- @return the file
 function M.new(module, types)
   local self <const> = setmetatable({ lines = {}, types = types, classes = {} }, File)
-  self:add("---@meta%s\n-- `make reference` generates this file.", module and " " .. module or "")
+  self:add("---@meta%s\n-- `make` generates this file.", module and " " .. module or "")
   return self
 end
 

@@ -1,5 +1,5 @@
 ---@meta
--- The types that no table of the program describes. `make reference` generates the other files of this folder.
+-- The types that no table of the program describes. `make` generates the other definitions.
 
 ---@alias kvserver.duration string such as "80ms", "1.5s" or "1m30s"
 
