@@ -20,7 +20,7 @@ end
 -- hears a leader, and no digests of the states are compared, neither by the nodes nor through their status.
 local PLAIN_RAFT <const> = {
   edits_of "no-pre-vote", edits_of "leader-never-steps-down",
-  { { CORE .. "raft.c", "  if (ignored) return false;\n", "  (void)ignored;\n" } },
+  { { CORE .. "vote.c", "= vote->transfer && !vote->pre;", "= !vote->pre;" } },
   { { "src/raft/health/digests.c", "  if (theirs->index == 0 || ", "  if (theirs != NULL || " } },
   { { "src/httpapi/native/node.c", [[\"digest_version\":", KVSM]], [[\"unused\":", KVSM]] } },
 }

@@ -318,6 +318,10 @@ static void push_output(lua_State *L, struct core_handle *core) {
   lua_set_integer(L, "confirmed_round", out->confirmed_round);
   lua_set_boolean(L, "leader_changed", out->leader_changed);
   lua_set_integer(L, "deadline", out->deadline_ms);
+  if (out->vote != RAFT_VOTE_NOT_ASKED) {
+    lua_pushstring(L, raft_vote_reason_name(out->vote));
+    lua_setfield(L, -2, "vote");
+  }
 }
 
 static int core_step(lua_State *L) {

@@ -457,6 +457,11 @@ local function step(self, number, event, text)
   end
   local after = node.core:state()
   node.last_state = after
+  if output.vote == "granted" then
+    self:note("  n%d grants the request", number)
+  elseif output.vote then
+    self:note("  n%d refuses the request: %s", number, output.vote)
+  end
   note_state(self, number, before, after)
   note_disk(self, number, output)
   if output.sync > 0 then

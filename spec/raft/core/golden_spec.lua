@@ -114,3 +114,70 @@ describe("a trace", function()
     compare("transfer", c:text())
   end)
 end)
+
+describe("a trace of refused votes", function()
+  it("for a follower that is cut off from the leader matches golden/cut_off.txt", function()
+    local c = quiet()
+    c:cut(1, 3)
+    c:cut(3, 1)
+    c:advance(250)
+    c:heartbeat(1)
+    c.trace = {}
+    c:timeout(3, 100)
+    c:deliver()
+    c:give { type = "vote", from = 3, to = 2, term = 2, last_index = 1, last_term = 1 }
+    compare("cut_off", c:text())
+  end)
+
+  it("for the loser of an election on a slow disk matches golden/two_candidates.txt", function()
+    local c = cluster.new()
+    c:advance(1000)
+    c:timeout(1, 0)
+    c:timeout(2, 0)
+    c:deliver { pre = true }
+    c:slow_disk(3)
+    c.trace = {}
+    c:deliver { type = "vote", to = 3 }
+    c:timeout(2)
+    c:deliver { pre = true, to = 3 }
+    c:sync(3)
+    c:deliver { type = "vote_reply", to = 1 }
+    c:deliver { type = "vote", to = 1, pre = false }
+    compare("two_candidates", c:text())
+  end)
+
+  it("for candidates with an old term or an old log matches golden/outdated_candidates.txt", function()
+    local c = cluster.new { logs = { { 1, 2, 2 }, { 1, 2 }, { 1, 1, 1, 1 } } }
+    c:timeout(3)
+    c:deliver { to = 1 }
+    c:drop()
+    c:timeout(2)
+    c:deliver { to = 1 }
+    c:give { type = "vote", from = 3, to = 1, term = 1, last_index = 4, last_term = 1 }
+    c:give { type = "vote", from = 3, to = 1, term = 3, last_index = 4, last_term = 1 }
+    compare("outdated_candidates", c:text())
+  end)
+
+  it("in an early election after the end of the leader matches golden/early_election.txt", function()
+    local c = cluster.new { nodes = 5 }
+    c:elect(1)
+    c:crash(1)
+    for number = 2, 5 do c:step(number, { type = "peer_gone", peer = 1 }) end
+    c:timeout(2)
+    c:timeout(3)
+    c.trace = {}
+    c:deliver { type = "vote", to = 2 }
+    c:deliver { type = "vote", to = 4 }
+    compare("early_election", c:text())
+  end)
+
+  it("for candidates that do not fit the cluster matches golden/strangers.txt", function()
+    local founded, fixed = quiet(), cluster.new { fixed_leader = 1 }
+    local founding = cluster.new { founders = { 1, 2, 3 } }
+    founded:give { type = "vote", from = 3, to = 2, term = 2, cluster = 7 }
+    founded:give { type = "vote", from = 3, to = 2, term = 1 << 40 }
+    fixed:give { type = "vote", from = 3, to = 2, term = 1 }
+    founding:give { type = "vote", pre = true, from = 3, to = 2, term = 1, cluster = 0, founders = 12345 }
+    compare("strangers", founded:text() .. fixed:text() .. founding:text())
+  end)
+end)

@@ -10,8 +10,8 @@
  * - While a node stores its vote, it starts no election and grants no pre-vote. The time does not count for its timer.
  * - A candidate that has timed out still counts the votes of its term, until it begins a new term.
  *
- * succession.c moves the timer, so that the best node wins soon. membership.c has the cases in which a node leads
- * without votes, and the founding of a cluster. */
+ * vote.c decides who gets a vote. succession.c moves the timer, so that the best node wins soon. membership.c has the
+ * cases in which a node leads without votes, and the founding of a cluster. */
 #include "raft/core/internal.h"
 
 #include "base/check.h"
@@ -49,6 +49,13 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
   raft->leader = leader;
   raft->leader_is_gone = false;
   raft->transfer_to = RAFT_NONE;
+}
+
+bool raft_leader_is_alive(const struct raft *raft) {
+  if (raft->role == RAFT_LEADER) return raft_has_contact(raft);
+  if (raft->leader_is_gone) return false;
+  return raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE &&
+         raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
 }
 
 /* ---- the candidate ---- */
@@ -124,52 +131,4 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
   } else {
     raft_become_leader(raft, out);
   }
-}
-
-/* ---- the voter ---- */
-
-/* Returns whether the candidate's log is at least as up to date as this node's log (thesis 3.6.1).
- * - This node's entries count even if they are not durable yet, because the node may still acknowledge them.
- * - A log that belongs to no cluster is older than any log that belongs to a cluster.
- * - When a cluster is being founded, the candidate and the voter must have the same founders. */
-static bool log_is_acceptable(const struct raft *raft, const struct raft_message *message) {
-  const struct raft_vote *vote = &message->as.vote;
-  if (vote->founders != 0) return raft_is_founding(raft) && vote->founders == raft->members.founders;
-  if (raft_is_founding(raft)) return true;
-  if (vote->last_term != raft->last_term) return vote->last_term > raft->last_term;
-  return vote->last_index >= raft->last_index;
-}
-
-static struct raft_message *vote_reply(struct raft *raft, const struct raft_message *request, struct raft_output *out) {
-  struct raft_message *reply = raft_send(raft, out, RAFT_VOTE_REPLY, request->from);
-  CHECK(reply != NULL);
-  reply->as.vote_reply = (struct raft_vote_reply){.pre = request->as.vote.pre, .vote_term = request->term};
-  return reply;
-}
-
-/* Handles RequestVote. A node has one vote in each term. */
-void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  struct raft_hard_state *state = &raft->hard_state;
-  bool free_to_vote = state->voted_for == RAFT_NONE || state->voted_for == message->from;
-  bool granted =
-      message->term == state->term && free_to_vote && raft->role != RAFT_LEADER && log_is_acceptable(raft, message);
-  if (granted && state->voted_for == RAFT_NONE) raft_set_hard_state(raft, out, state->term, message->from);
-  if (granted) raft_reset_election_timer(raft);
-  struct raft_message *reply = vote_reply(raft, message, out);
-  reply->as.vote_reply.granted = granted;
-  reply->after_sync = raft_unsynced(raft, raft_newest_sync(raft));
-}
-
-bool raft_leader_is_alive(const struct raft *raft) {
-  if (raft->role == RAFT_LEADER) return raft_has_contact(raft);
-  if (raft->leader_is_gone) return false;
-  return raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE &&
-         raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
-}
-
-void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  struct raft_message *reply = vote_reply(raft, message, out);
-  bool could_win =
-      message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
-  reply->as.vote_reply.granted = could_win && !raft->is_storing_vote && raft_yield_to_candidate(raft, message, out);
 }

@@ -20,6 +20,12 @@ uint64_t raft_term_of(const struct raft *raft, uint64_t index);
 uint64_t raft_base_index(const struct raft *raft);
 void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t voted_for);
 void raft_advance_commit(struct raft *raft, uint64_t index);
+/* A message is ignored unless it passes these three checks. */
+bool raft_fixed_leader_allows(const struct raft *raft, const struct raft_message *message);
+bool raft_cluster_allows(const struct raft *raft, const struct raft_message *message);
+bool raft_term_is_possible(const struct raft *raft, uint64_t term);
+/* Makes this node a follower in the term of `message`, which is higher than its own. */
+void raft_enter_higher_term(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 /* Removes the entries from `index` to the end of the log. None of them may be committed. */
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out);
 static inline bool raft_is_founding(const struct raft *raft) {
@@ -48,9 +54,12 @@ void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer);
 /* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless
  * that leader is transferring its leadership. */
 bool raft_leader_is_alive(const struct raft *raft);
-void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out);
-void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_handle_vote_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out);
+
+/* ---- vote.c ---- */
+
+/* Carries out the decision of raft_judge_vote on a vote or a pre-vote. */
+void raft_handle_vote(struct raft *raft, const struct raft_message *request, struct raft_output *out);
 
 /* ---- follower.c ---- */
 
@@ -118,6 +127,6 @@ bool raft_step_down_if_stuck(struct raft *raft, struct raft_output *out);
 void raft_adjust_election_timer(struct raft *raft);
 void raft_peer_gone(struct raft *raft, uint64_t peer);
 void raft_plan_next_attempt(struct raft *raft);
-bool raft_yield_to_candidate(struct raft *raft, const struct raft_message *message, struct raft_output *out);
+void raft_yield_to_candidate(struct raft *raft, uint64_t candidate, struct raft_output *out);
 
 #endif

@@ -149,6 +149,12 @@ static enum raft_loss explain_higher_term(const struct raft *raft, const struct 
   return is_election ? RAFT_LOSS_ELECTION_TIMEOUT : RAFT_LOSS_HIGHER_TERM;
 }
 
+void raft_enter_higher_term(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  if (raft->leader != RAFT_NONE) out->loss = explain_higher_term(raft, message);
+  bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;
+  raft_become_follower(raft, out, message->term, leads ? message->from : RAFT_NONE);
+}
+
 /* Adopts the term of a message if that term is higher (thesis 3.3), and refuses requests with a lower term. Returns
  * false if the message needs no further handling. */
 static bool adopt_term(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
@@ -156,24 +162,17 @@ static bool adopt_term(struct raft *raft, const struct raft_message *message, st
   if (message->term < term) {
     if (message->type == RAFT_APPEND) raft_refuse_old_append(raft, message, out);
     if (message->type == RAFT_INSTALL) raft_refuse_old_install(raft, message, out);
-    if (message->type == RAFT_VOTE) raft_handle_vote(raft, message, out);
     /* A reply to a pre-vote is handled, too, because a member with a lower term can grant a pre-vote. */
     return message->type == RAFT_VOTE_REPLY && message->as.vote_reply.pre;
   }
-  if (message->term == term) return true;
-  /* A member that was removed or cut off must not depose a leader that is alive (thesis 4.2.3). */
-  bool ignored = message->type == RAFT_VOTE && !message->as.vote.transfer && raft_leader_is_alive(raft);
-  if (ignored) return false;
-  if (raft->leader != RAFT_NONE) out->loss = explain_higher_term(raft, message);
-  bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;
-  raft_become_follower(raft, out, message->term, leads ? message->from : RAFT_NONE);
+  if (message->term > term) raft_enter_higher_term(raft, message, out);
   return true;
 }
 
 /* If there is a fixed leader, returns false for requests from any other member, because only the leader sends requests.
  * A node that belongs to no cluster may not know the fixed leader yet. Such a node accepts entries and snapshots from
  * any node. */
-static bool fixed_leader_allows(const struct raft *raft, const struct raft_message *message) {
+bool raft_fixed_leader_allows(const struct raft *raft, const struct raft_message *message) {
   if (!raft->config.has_fixed_leader || raft_is_reply(message)) return true;
   bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;
   if (raft->members.fixed_leader == RAFT_NONE && raft_is_founding(raft)) return leads;
@@ -184,24 +183,24 @@ static bool fixed_leader_allows(const struct raft *raft, const struct raft_messa
  * - The sender belongs to this node's cluster.
  * - This node belongs to no cluster yet.
  * - The message is a reply from a new member, which belongs to no cluster yet. */
-static bool cluster_allows(const struct raft *raft, const struct raft_message *message) {
+bool raft_cluster_allows(const struct raft *raft, const struct raft_message *message) {
   if (raft_is_founding(raft) || message->cluster == raft->members.cluster) return true;
   return message->cluster == 0 && raft_is_reply(message);
 }
 
-static bool term_is_possible(const struct raft *raft, uint64_t term) {
+bool raft_term_is_possible(const struct raft *raft, uint64_t term) {
   return term <= RAFT_TERM_MAX && (term <= raft->hard_state.term || term - raft->hard_state.term <= RAFT_TERM_JUMP_MAX);
 }
 
 static void handle_message(struct raft *raft, const struct raft_event *event, struct raft_output *out) {
   const struct raft_message *message = event->message;
   CHECK(message->to == raft->config.self && message->from != raft->config.self && message->from != RAFT_NONE);
-  if (!fixed_leader_allows(raft, message) || !cluster_allows(raft, message)) return;
-  if (!term_is_possible(raft, message->term)) return;
-  if (message->type == RAFT_VOTE && message->as.vote.pre) {
-    raft_handle_pre_vote(raft, message, out);
+  if (message->type == RAFT_VOTE) { /* it gets the same checks, but each refusal has a name */
+    raft_handle_vote(raft, message, out);
     return;
   }
+  if (!raft_fixed_leader_allows(raft, message) || !raft_cluster_allows(raft, message)) return;
+  if (!raft_term_is_possible(raft, message->term)) return;
   if (!adopt_term(raft, message, out)) return;
   switch (message->type) {
   case RAFT_APPEND:
@@ -209,9 +208,6 @@ static void handle_message(struct raft *raft, const struct raft_event *event, st
     break;
   case RAFT_APPEND_REPLY:
     raft_handle_append_reply(raft, message, event->round_trip_ms, out);
-    break;
-  case RAFT_VOTE:
-    raft_handle_vote(raft, message, out);
     break;
   case RAFT_VOTE_REPLY:
     raft_handle_vote_reply(raft, message, out);
@@ -225,11 +221,12 @@ static void handle_message(struct raft *raft, const struct raft_event *event, st
   case RAFT_INSTALL_REPLY:
     raft_handle_install_reply(raft, message);
     break;
+  case RAFT_VOTE:
   case RAFT_READ:
   case RAFT_READ_REPLY:
   case RAFT_HELLO:
   case RAFT_IDENTITY:
-    UNREACHABLE("the node handles this message");
+    UNREACHABLE("this message is handled above, or by the node");
   }
 }
 

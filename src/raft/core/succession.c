@@ -270,20 +270,11 @@ void raft_plan_next_attempt(struct raft *raft) {
     raft_reset_election_timer(raft);
 }
 
-/* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
- * network or the disks are slow. Returns whether the other node may get the pre-vote. */
-bool raft_yield_to_candidate(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  const struct raft_vote *vote = &message->as.vote;
-  if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) return false;
-  if (raft->early_attempts == 0) return true;
-  if (raft->role == RAFT_PRE_CANDIDATE) {
-    bool is_first =
-        raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, message->from);
-    if (is_first && vote->last_index == raft->last_index && vote->last_term == raft->last_term) return false;
-    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
-  }
+/* Gives up this node's early attempts in favor of a candidate that has got its pre-vote. */
+void raft_yield_to_candidate(struct raft *raft, uint64_t candidate, struct raft_output *out) {
+  if (raft->early_attempts == 0) return;
+  if (raft->role == RAFT_PRE_CANDIDATE) raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
   raft_reset_election_timer(raft);
-  raft->favorite = message->from;
+  raft->favorite = candidate;
   raft->favorite_until_ms = raft->now_ms + raft->config.heartbeat_ms;
-  return true;
 }

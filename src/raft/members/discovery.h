@@ -76,12 +76,12 @@ uint64_t discovery_removed_index(const struct raft_context *context, uint64_t nu
 void discovery_send_to_all(const struct discovery *discovery, const struct discovery_message *request);
 /* Stops this node, because the members have seen a later state of its directory. */
 void discovery_refuse_older_copy(struct raft_context *context);
-/* Returns whether this node can handle a Raft message. Returns false in these cases:
+/* Returns RAFT_BARRIER_NONE if this node can handle a Raft message. It cannot in these cases:
  * - The message is addressed to a different directory.
  * - The message comes from an older copy of a member's directory.
  * - The message is a RAFT_READ from a removed member.
- * If it returns false for a request, this function sends the reply. */
-bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token);
+ * This function then sends the reply to a request. */
+enum raft_barrier discovery_screen(struct discovery *discovery, const struct raft_message *message, void *token);
 /* Stores the address and the start in the message, unless an older copy has sent it. */
 void discovery_note_sender(struct discovery *discovery, const struct discovery_message *message);
 /* Handles a hello, a claim or an identity. A request gets its reply. */

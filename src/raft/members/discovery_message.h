@@ -11,7 +11,7 @@
 
 enum discovery_kind {
   DISCOVERY_HELLO,    /* request: introduces the sender, and asks which directory the receiver has (discovery.h) */
-  DISCOVERY_IDENTITY, /* the reply to a hello or a claim, and to a Raft request that discovery_accepts refuses */
+  DISCOVERY_IDENTITY, /* the reply to a hello or a claim, and to a Raft request that discovery_screen refuses */
   DISCOVERY_CLAIM,    /* a hello which says that the sender's cluster lists the directory `to` here (rivals.h) */
   DISCOVERY_QUESTION, /* request: a node that may be a copy asks a member to send a look-up (copy_check.h) */
   DISCOVERY_LOOK_UP,  /* request: asks which process runs at the listed address of the node that may be a copy */
