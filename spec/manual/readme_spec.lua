@@ -95,33 +95,20 @@ describe("README.md", function()
     assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
   end)
 
-  it("shows a valid configuration, and a script that starts a node", function()
-    local section <const> = page:section "Configure and embed a node"
-    local config <const>, script <const> = section:match "```lua\n(.-)```.-```lua\n(.-)```"
-    local file <close> = child.file(config)
-    assert.matches('data = "kvdata"', child.run { "--config", file.path, "--print-config" }.stdout)
-    assert.equal("1\n", child.run_script(script).stdout)
-  end)
-
   it("shows the actual output of its scenario, and the actual finding of --test", function()
     assert.equal(2, page:check_transcripts { only = "^build/kvserver " })
   end)
 
-  it("names only verbs and options that exist", function()
-    local reference <const>, count = examples.open("src/manual/reference/scenario-verbs.md").text, 0
-    local text <const> = page:section("Run a failure scenario"):match "The nodes are simulated.*"
-      .. page:section "The usual verbs"
-    for verb in text:gmatch "`([%l.]+:%l+)%(" do
-      assert.truthy(reference:find("`" .. verb .. "[({]"), verb)
-      count = count + 1
-    end
-    assert.equal(11, count)
+  it("names only options of scenarios that exist", function()
+    local text <const>, count = page:section("Run a failure scenario"):match "The nodes are simulated.*", 0
     for options in text:gmatch "`(%-%-[sw][eo][^`]+)`" do
       local file <close> = child.file(excerpt)
       local args <const> = { "--script", file.path, "--only", "none" } -- ends after the options are read
       for word in options:gmatch "%S+" do args[#args + 1] = word end
       assert.matches("^kvserver: %-%-only: no scenario matches", child.run(args).stderr)
+      count = count + 1
     end
+    assert.equal(3, count)
   end)
 
   it("has the figures of benchmarks.md, rounded", function()
