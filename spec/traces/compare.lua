@@ -60,6 +60,13 @@ local function shell(line, ...)
   return done.stdout
 end
 
+local function has_scenario(base, name)
+  for _, folder in ipairs(FOLDERS) do
+    if uv.fs_stat(("%s/%s/%s.lua"):format(base, folder, name)) then return true end
+  end
+  return false
+end
+
 --- Copies the base's examples and suites, with their modules, into one directory.
 -- @treturn table the directory, as a `<close>` value
 local function copy_scenarios(base)
@@ -152,15 +159,14 @@ local function main(...)
   local program <const> = uv.fs_realpath(base .. "/build/kvserver")
   if not program then refuse("--base: expected a built tree, but %s/build/kvserver is missing", base) end
   if program == uv.fs_realpath(process.self()) then refuse "--base: expected another program than this one" end
-  local copy <close>, names <const> = copy_scenarios(base), {}
+  local names <const> = {}
   for name in (options.only or SCENARIOS):gmatch "[^,%s]+" do
-    if not uv.fs_stat(("%s/%s.lua"):format(copy.path, name)) then
-      refuse("the base has no scenario %s.lua; choose others with --only", name)
-    end
+    if not has_scenario(base, name) then refuse("the base has no scenario %s.lua; choose others with --only", name) end
     names[#names + 1] = name
   end
   if not names[1] then refuse "--only: expected the name of a scenario" end
 
+  local copy <close> = copy_scenarios(base)
   local cache <const> = open_cache(options.cache or "build/traces/results", program, copy.path)
   local seeds <const>, runs <const> = options.seeds or { first = 1, last = 10 }, {}
   for _, name in ipairs(names) do
