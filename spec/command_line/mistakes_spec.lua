@@ -8,7 +8,7 @@ local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
-local render = require "kvserver.tools.console.render"
+local render = require "kvserver.tools.session.render"
 local uv = require "luv"
 
 local SCENARIO <const> = "require('kvserver.scenario').scenario('t', { nodes = 1 }, function(c) %s end)"

@@ -3,7 +3,7 @@ local child = require "spec.support.child"
 local console = require "spec.support.console"
 local ctl = require "kvserver.tools.ctl"
 local json = require "kvserver.json"
-local phrases = require "kvserver.tools.console.phrases"
+local phrases = require "kvserver.tools.session.phrases"
 
 -- Runs a console with these lines as its input. Returns the exit code, the output and the messages.
 local function typed(target, lines, ...)

@@ -3,7 +3,7 @@ local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
-local console_node = require "kvserver.tools.console.node"
+local console_node = require "kvserver.tools.session.node"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
@@ -110,7 +110,7 @@ end)
 describe("the command health over HTTP", function()
   it("returns the error with which the node has refused the request", function()
     local running <close> = assert(require("kvserver.server").start { listen = "127.0.0.1:0" })
-    local node <close> = assert(require("kvserver.tools.console.remote").attach("http://127.0.0.1:" .. running:port()))
+    local node <close> = assert(require("kvserver.tools.session.remote").attach("http://127.0.0.1:" .. running:port()))
     node:http().readyz = function() return { err_code = "too_many_requests", err_msg = "wait" } end
     assert.same({ nil, "too_many_requests: wait", { kind = "too_many_requests", message = "too_many_requests: wait" } },
       { node:call "health" })

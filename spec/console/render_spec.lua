@@ -1,7 +1,7 @@
 -- Tests the output formats of the console, for people at a terminal and for other programs.
 local json = require "kvserver.json"
-local render = require "kvserver.tools.console.render"
-local views = require "kvserver.tools.console.view"
+local render = require "kvserver.tools.session.render"
+local views = require "kvserver.tools.session.view"
 
 -- Returns a record whose fields are shown in the order of `columns`.
 local function record(columns, fields)

@@ -46,6 +46,14 @@ describe("the layers of the Lua modules", function()
     })
   end)
 
+  it("let only the command line require the console", function()
+    local line <const> = 'require "kvserver.tools.console.options"'
+    assert.same({
+      "kvserver/tools/ctl.lua:1: kvserver.tools.console.options belongs to the console; other tools share "
+        .. "kvserver.tools.session with it\n", 1,
+    }, check { ["tools/cli"] = line, ["tools/console/terminal"] = line, ["tools/ctl"] = line })
+  end)
+
   it("refuse a module that is in no layer", function()
     assert.same({ "kvserver/attic.lua:1: the module is in no layer of spec/lint/layers.lua\n", 1 },
       check { attic = "local M = {}\nreturn M\n" })

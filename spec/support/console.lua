@@ -5,8 +5,8 @@
 --     assert.equal("1", c:run "kv.put('a', '1') return kv.get 'a'")
 --     assert.matches("kv.get: argument 1", c:fail "kv.get()")
 local admin = require "kvserver.admin.socket"
-local commands = require "kvserver.tools.console.commands"
-local console_node = require "kvserver.tools.console.node"
+local commands = require "kvserver.tools.session.commands"
+local console_node = require "kvserver.tools.session.node"
 local directory = require "spec.support.directory"
 local server = require "kvserver.server"
 local statement = require "kvserver.base.statement"
@@ -50,7 +50,7 @@ Console.__close = Console.close
 
 --- Attaches a console to the admin socket at this path.
 -- @tparam[opt] table settings `rw`: true allows statements that write
--- @return the console, a `<close>` value with `printed` (a list of texts) and `node` (see kvserver.tools.console.node)
+-- @return the console, a `<close>` value with `printed` (a list of texts) and `node` (see kvserver.tools.session.node)
 function M.attach(path, settings)
   local self <const> = setmetatable({ rw = settings and settings.rw, printed = {}, shown = {}, waited_ms = 0,
     cuts = {}, style = { format = "json" } }, Console)

@@ -1,5 +1,5 @@
 --- The table of all admin commands. A command is one row, in the file of its subject in the folder commands/. The admin
--- socket (kvserver.admin.dispatch), the functions of the console and of hooks (kvserver.tools.console.commands), the
+-- socket (kvserver.admin.dispatch), the functions of the console and of hooks (kvserver.tools.session.commands), the
 -- verbs of kvctl (kvserver.tools.ctl.verbs), the help, the completion and the manual pages are derived from the rows.
 -- spec/console/table_spec.lua fails if a row lacks a part.
 --
@@ -20,7 +20,7 @@
 --     output      the first argument is a file that the command writes. If it is standard output, the console prints
 --                 nothing else there afterwards. "whole": the file allows no text before it, either; "part": it does
 --     shows       true: the command shows results while it runs, so `in_console` gets the session after the node
---     is_of_user  true: the row is not in this table, but comes from kvserver.tools.console.user_commands. It has no
+--     is_of_user  true: the row is not in this table, but comes from kvserver.tools.session.user_commands. It has no
 --                 `returns` and no `example`
 --
 -- It has `on_node`, `in_console`, or both. They get checked arguments, and raise errors as strings:

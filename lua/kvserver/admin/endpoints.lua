@@ -53,7 +53,7 @@ local function count_endpoints(list, nodes)
 end
 
 --- Asks all targets (see kvserver.client.targets) for their cluster. This needs no token.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @treturn ?string a message if the clusters differ
 -- @treturn ?table in that case, the targets of the cluster that has the majority of the endpoints that have responded.
 -- Its field `is_unanimous` is true if only the addresses within a name differ

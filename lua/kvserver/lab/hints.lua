@@ -1,4 +1,4 @@
---- Leads from a wrong verb in a script or a spec to the right one, as kvserver.tools.console.hints does at the prompt.
+--- Leads from a wrong verb in a script or a spec to the right one, as kvserver.tools.session.hints does at the prompt.
 --
 --     hints.for_error("a.lua:4: attempt to call a nil value (method 'crash')", thread)   --> "did you mean n:kill()?"
 --

@@ -3,22 +3,22 @@
 local admin_commands = require "kvserver.admin.commands"
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
-local commands = require "kvserver.tools.console.commands"
+local commands = require "kvserver.tools.session.commands"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
 local mistake = require "kvserver.base.mistake"
-local phrases = require "kvserver.tools.console.phrases"
+local phrases = require "kvserver.tools.session.phrases"
 local program = require "kvserver.program"
-local remote = require "kvserver.tools.console.remote"
-local render = require "kvserver.tools.console.render"
-local sessions = require "kvserver.tools.console.session"
+local remote = require "kvserver.tools.session.remote"
+local render = require "kvserver.tools.session.render"
+local sessions = require "kvserver.tools.session"
 local spelling = require "kvserver.base.spelling"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
-local user_commands = require "kvserver.tools.console.user_commands"
+local user_commands = require "kvserver.tools.session.user_commands"
 local uv = require "luv"
 local verbs = require "kvserver.tools.ctl.verbs"
 local version = require "kvserver.version"
@@ -122,7 +122,7 @@ end
 
 -- ---- running ----
 
--- The counterpart of a console's session (see `of` in kvserver.tools.console.commands). The function `run` of a verb
+-- The counterpart of a console's session (see `of` in kvserver.tools.session.commands). The function `run` of a verb
 -- gets it. The field `format` is the value of -o.
 local Shell = {}
 Shell.__index = Shell

@@ -5,7 +5,7 @@
 -- The file runs like an admin script, with the additional functions `on` and `every`. One task calls the hooks for the
 -- events of the node, in order. Each hook for changes and each timer has a task of its own.
 local client = require "kvserver.client"
-local console_node = require "kvserver.tools.console.node"
+local console_node = require "kvserver.tools.session.node"
 local events = require "kvserver.node.hooks.events"
 local EXIT = require "kvserver.base.exit_codes"
 local feed = require "kvserver.node.hooks.feed"
@@ -17,11 +17,11 @@ local processgroup = require "kvserver.processgroup"
 local program = require "kvserver.program"
 local reader = require "kvserver.node.hooks.reader"
 local script_file = require "kvserver.base.script_file"
-local sessions = require "kvserver.tools.console.session"
+local sessions = require "kvserver.tools.session"
 local signature = require "kvserver.base.signature"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
-local task_clients = require "kvserver.tools.console.task_clients"
+local task_clients = require "kvserver.tools.session.task_clients"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 

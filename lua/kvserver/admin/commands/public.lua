@@ -29,7 +29,7 @@ local function list_members(access, target, timeout_ms)
 end
 
 --- Sends GET /cluster, but does not wait for a leader. Without one, a member can have only its `id` and `address`.
--- @param node a connection of kvserver.tools.console.remote
+-- @param node a connection of kvserver.tools.session.remote
 -- @treturn ?table the response; or nil and a failure
 function M.cluster(node)
   local http <const> = node:http()

@@ -54,7 +54,7 @@ function M.median(own_ms, readings)
 end
 
 --- Prepares to ask the endpoints of a connection, and the members of their cluster.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @return the clock, a `<close>` value
 function M.open(node)
   return setmetatable({ node = node, clients = {}, requests = {}, readings = {}, surveyed_ms = 0 }, Clock)

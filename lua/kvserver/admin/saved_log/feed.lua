@@ -24,7 +24,7 @@ local Feed = {}
 Feed.__index = Feed
 
 --- Prepares to read from the endpoints of a connection.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @return the feed, a `<close>` value. After the first response, its field `cluster` has the id of the cluster
 function M.open(node)
   return setmetatable({ node = node, link = link.open(node), clock = clock.open(node) }, Feed)

@@ -342,7 +342,7 @@ local function find_cluster(node)
 end
 
 --- Saves the log until an error or a signal.
--- @param connection the connection of a console (see kvserver.tools.console.node)
+-- @param connection the connection of a console (see kvserver.tools.session.node)
 -- @tparam string directory
 -- @tparam table options
 -- @tparam ?integer options.keep each moment of the last `keep` - 1 days stays (default: nothing is deleted)

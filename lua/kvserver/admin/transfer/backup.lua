@@ -100,7 +100,7 @@ end
 
 --- Writes a backup. Raises an error if it fails; then a stream can have a part of the backup, but no file has
 -- changed, except that old backups can have made way for a node on the same disk.
--- @param connection the connection of a console (see kvserver.tools.console.node)
+-- @param connection the connection of a console (see kvserver.tools.session.node)
 -- @tparam string path a file, a directory, a pipe, or "-" for standard output. An existing file must be empty, or a
 -- backup of the same cluster
 -- @tparam[opt] table options `keep`: the highest number of backups that stay in the directory

@@ -135,7 +135,7 @@ local function check_no_source(node, name, from, is_prefix, targets)
 end
 
 --- Copies or moves keys. Raises an error if that fails.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string name "copy" or "move"
 -- @tparam string from the spelling of a key or a prefix
 -- @tparam string to

@@ -70,7 +70,7 @@ local function edit(work, key, entry, editor, path)
 end
 
 --- Edits a key. Raises an error if that fails; its message names the file with the user's text.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string key its spelling
 -- @treturn boolean whether the value has changed
 function M.run(node, key)

@@ -147,7 +147,7 @@ local function export_saved(path, options)
 end
 
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
--- @param connection the connection of a console (see kvserver.tools.console.node)
+-- @param connection the connection of a console (see kvserver.tools.session.node)
 -- @tparam string path a file, or "-" for standard output
 -- @tparam[opt] table options `prefix`, `strip_prefix`, `format`, `at`, `from`, `no_ttl`, `no_flags`
 -- @treturn table `keys`, `format`, `index`

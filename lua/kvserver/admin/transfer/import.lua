@@ -166,7 +166,7 @@ local function add_needed(lanes, waiting, needed)
 end
 
 --- Imports a file. Raises an error if that fails.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string path a file or a pipe; "-" is standard input
 -- @tparam[opt] table options `prefix`, `format`, `dry_run`, `prune`, `keep_existing`, `no_ttl`
 -- @treturn table `keys` (the number of different keys in the file) and `format`. With `dry_run`, `prune` or

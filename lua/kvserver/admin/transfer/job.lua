@@ -25,7 +25,7 @@ local Job = {}
 Job.__index = Job
 
 --- Begins a job.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string name the command, for messages
 -- @return the job, a `<close>` value. Its field `to` is a link to the cluster, and `line` shows the progress
 function M.open(node, name)

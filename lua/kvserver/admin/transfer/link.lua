@@ -30,7 +30,7 @@ local Link = {}
 Link.__index = Link
 
 --- Creates a link to the cluster of a node.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @param[opt] file a file or a stream of kvserver.admin.transfer.spool, which gets the body of a successful response.
 -- A request is not retried after a stream has got a part of the body, so its attempt gets the time of all attempts
 -- @return the link, a `<close>` value

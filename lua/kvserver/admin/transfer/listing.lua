@@ -23,7 +23,7 @@ local M = {}
 local PAGE_KEYS <const> = 10000
 
 --- Downloads the keys with a prefix.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string prefix
 -- @param file a file of kvserver.admin.transfer.spool; its old content is removed
 -- @treturn integer the log index of the last change of these keys

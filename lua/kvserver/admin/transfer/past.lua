@@ -38,7 +38,7 @@ local function read_event(stream, on_change)
 end
 
 --- Sends one request to /watch. Raises an error if it fails, unless the history is too short.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam table what `prefix`; `after`, a log index; and `previous`, true to get the replaced entries
 -- @tparam function on_change gets the index and each change, as the method `changes` of kvserver.client has them,
 --   except that numbers are digits

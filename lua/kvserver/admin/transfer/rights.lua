@@ -23,7 +23,7 @@ local function finder(grants, right)
 end
 
 --- Asks the cluster for the grants of the token. Raises an error if the token is not valid.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @treturn function text -> the shortest prefix whose grant lets the token write all keys that begin with this text;
 --   nil if the token may not write them
 -- @treturn function the same for reading

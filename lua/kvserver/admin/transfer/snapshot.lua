@@ -24,7 +24,7 @@ local function download(self, node, to, prefix)
 end
 
 --- Reads keys. Raises an error if that fails.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @param to a link to its cluster (kvserver.admin.transfer.link)
 -- @tparam string name the spelling of a key or a prefix
 -- @tparam ?boolean is_prefix

@@ -67,7 +67,7 @@ local Room = {}
 Room.__index = Room
 
 --- Looks for the nodes of this machine.
--- @param[opt] node the connection of a console (see kvserver.tools.console.node); without it, S is estimated
+-- @param[opt] node the connection of a console (see kvserver.tools.session.node); without it, S is estimated
 -- @return the room. After `guard`, it may have the fields `data_bytes` (S), `cluster` and `index` of the cluster
 function M.new(node)
   return setmetatable({ node = node, directories = find_directories() }, Room)

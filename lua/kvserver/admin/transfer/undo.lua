@@ -204,7 +204,7 @@ function M.range_of(entries)
 end
 
 --- Undoes log entries. Raises an error if that fails.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam integer|string entries see M.range_of
 -- @tparam table options `prefix`, `from`, `dry_run`
 -- @tparam function on_changes see `finish` in kvserver.admin.transfer.job

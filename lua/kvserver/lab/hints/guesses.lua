@@ -173,7 +173,7 @@ end
 -- Returns the call of the verb with exactly this name, or with the meaning that this name has in the console.
 local function from_verbs(owner, name)
   if M.has_verb(owner, name) then return M.call(owner, name) end
-  local command <const> = require("kvserver.tools.console.phrases").command("kv." .. name)
+  local command <const> = require("kvserver.tools.session.phrases").command("kv." .. name)
   local on_keys <const> = command and command.name:match "^kv%.(.*)"
   if on_keys and M.has_verb(owner, on_keys) then return M.call(owner, on_keys) end
   if not package.loaded["kvserver.scenario"] or owner == "Client:" then return nil end

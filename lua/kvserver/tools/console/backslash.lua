@@ -2,7 +2,7 @@
 local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.tools.console.options"
 local parse_seconds = require("kvserver.base.values").seconds
-local sessions = require "kvserver.tools.console.session"
+local sessions = require "kvserver.tools.session"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
 
@@ -147,7 +147,7 @@ function M.synonym(session, text)
 end
 
 --- Runs a line that the user has typed: a command of M.rows, or a Lua statement.
--- @param session the session of the console (see kvserver.tools.console.session)
+-- @param session the session of the console (see kvserver.tools.session)
 -- @tparam string text
 -- @tparam string name the chunk name for error messages
 -- @tparam integer line the number of the first line of the text

@@ -7,7 +7,7 @@ local environment = require "kvserver.environment"
 local history = require "kvserver.tools.console.history"
 local lines = require "kvserver.base.lines"
 local script_file = require "kvserver.base.script_file"
-local sessions = require "kvserver.tools.console.session"
+local sessions = require "kvserver.tools.session"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -151,7 +151,7 @@ local function greet(about)
 end
 
 --- Runs the prompt until the user leaves the console.
--- @param session the session of the console (see kvserver.tools.console.session)
+-- @param session the session of the console (see kvserver.tools.session)
 -- @tparam[opt=false] boolean no_startup true: does not run the start-up file
 function M.run(session, no_startup)
   local self <const>, home <const> = { session = session }, environment.get "HOME"

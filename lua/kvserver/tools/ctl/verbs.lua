@@ -199,7 +199,7 @@ for _, verb in ipairs(M.list) do
 end
 
 --- Adds the verbs of the user's own commands, unless they were added before.
--- @tparam {table,...} rows see kvserver.tools.console.user_commands
+-- @tparam {table,...} rows see kvserver.tools.session.user_commands
 function M.add_user_rows(rows)
   for _, row in ipairs(rows) do
     local verb <const> = derive(row)

@@ -1,5 +1,5 @@
 /* The functions of kvserver.views that align text in columns. `style` has the fields `cell_max`, `thousands` and
- * `colour` of lua/kvserver/tools/console/render.lua.
+ * `colour` of lua/kvserver/tools/session/render.lua.
  *
  *   grid(records, columns, headings, style, width_max)   -> a table with a row for each record; nil if it is wider than
  *                                                           `width_max`. A newline in a heading begins another line

@@ -1,4 +1,4 @@
-/* Reads and writes views: Lua values without cycles (lua/kvserver/tools/console/view.lua). A table is a LIST if its
+/* Reads and writes views: Lua values without cycles (lua/kvserver/tools/session/view.lua). A table is a LIST if its
  * keys are 1 to N, and otherwise a RECORD. An empty table is a list, unless its metatable has `is_record`.
  *
  * The fields of a record are ordered: first those in the list `columns` of its metatable, then numbers, then strings.

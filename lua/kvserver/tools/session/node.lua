@@ -1,5 +1,5 @@
 --- The connection of a console to a node on the same machine, through the node's admin socket and HTTP port. If the
--- target is an endpoint, `attach` uses kvserver.tools.console.remote instead.
+-- target is an endpoint, `attach` uses kvserver.tools.session.remote instead.
 --
 --     local node <close> = assert(console_node.attach "n1.data/admin.sock")
 --     print(node.about.id, node:call("health").ready, node:http():get("a").value)
@@ -9,7 +9,7 @@ local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
-local remote = require "kvserver.tools.console.remote"
+local remote = require "kvserver.tools.session.remote"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
@@ -76,7 +76,7 @@ end
 --- Connects to a node.
 -- @tparam string path the path of the admin socket, or endpoints with commas between them (kvserver.base.endpoint)
 -- @tparam[opt=5000] number timeout_ms
--- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.tools.console.remote)
+-- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.tools.session.remote)
 -- @param[opt] origin the connection of the calling script. The addresses of its members count like its own
 -- @return the node; or nil, an error message, and EXIT.USAGE if the token would go out without TLS. The node is a
 -- `<close>` value with these fields:

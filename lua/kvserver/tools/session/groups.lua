@@ -55,7 +55,7 @@ end
 --- Guards the groups among the commands of a node.
 -- @tparam table session the session of the console. Its field `missed` gets an advice when a field is read that does
 -- not exist
--- @tparam table functions the result of `of` in kvserver.tools.console.commands
+-- @tparam table functions the result of `of` in kvserver.tools.session.commands
 -- @treturn function to call after each statement or script. Returns a message if an assignment such as `kv.count = 5`,
 -- which no metamethod sees, has replaced a command with data, and puts the command back
 function M.guard(session, functions)

@@ -9,7 +9,7 @@ local admin_commands = require "kvserver.admin.commands"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
-local phrases = require "kvserver.tools.console.phrases"
+local phrases = require "kvserver.tools.session.phrases"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
@@ -137,7 +137,7 @@ function M.is_command(value)
 end
 
 --- Returns the commands of a node.
--- @param node the connection to the node (see kvserver.tools.console.node)
+-- @param node the connection to the node (see kvserver.tools.session.node)
 -- @tparam table session the session of the console. This module uses these fields:
 --   - `rw`: true if commands that write are allowed
 --   - `waited_ms`: each command adds its duration to this field

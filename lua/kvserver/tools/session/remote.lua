@@ -1,5 +1,5 @@
 --- The connection of a console to a node over HTTP or HTTPS. It has the same methods as a connection from
--- kvserver.tools.console.node, but supports only the commands that need no admin socket. The access token in
+-- kvserver.tools.session.node, but supports only the commands that need no admin socket. The access token in
 -- KVSERVER_TOKEN determines what the console is allowed to do.
 --
 --     local node <close> = assert(remote.attach("https://10.0.0.1:7000", 5000, "ca.pem"))
@@ -8,7 +8,7 @@ local admin_commands = require "kvserver.admin.commands"
 local client = require "kvserver.client"
 local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
-local task_clients = require "kvserver.tools.console.task_clients"
+local task_clients = require "kvserver.tools.session.task_clients"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -82,7 +82,7 @@ Remote.__close = Remote.close
 --- Creates a connection without contacting a node.
 -- @tparam string endpoints one endpoint, or several with commas between them
 -- @tparam table access the options of kvserver.client.connect
--- @return the node, a `<close>` value (see `attach` in kvserver.tools.console.node); or nil and an error message
+-- @return the node, a `<close>` value (see `attach` in kvserver.tools.session.node); or nil and an error message
 function M.new(endpoints, access)
   if endpoints:lower():find "https://" and not access.ca then
     return nil, endpoints .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
@@ -102,7 +102,7 @@ end
 -- @tparam[opt=5000] number timeout_ms the timeout of each request
 -- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
 -- @tparam[opt] boolean insecure as in kvserver.client.connect
--- @return the node, a `<close>` value (see `attach` in kvserver.tools.console.node); or nil and an error message
+-- @return the node, a `<close>` value (see `attach` in kvserver.tools.session.node); or nil and an error message
 function M.attach(url, timeout_ms, ca, insecure)
   local self <const>, problem = M.new(url, { timeout_ms = timeout_ms, ca = ca, insecure = insecure })
   if not self then return nil, problem end

@@ -1,4 +1,4 @@
---- Converts Lua values to views, which kvserver.tools.console.render and the C module kvserver.views format as text.
+--- Converts Lua values to views, which kvserver.tools.session.render and the C module kvserver.views format as text.
 --
 -- A view is a value without cycles, with json.null instead of nil, and for a terminal of limited size. A cyclic
 -- reference to a table becomes a placeholder. src/script/bindings/output/view.h describes lists and records.

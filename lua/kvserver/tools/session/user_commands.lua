@@ -5,12 +5,12 @@
 --     local session <const> = user_commands.open_session(node, { rw = true })
 --     session:evaluate('my.copy("a", "b")', "=stdin", 1)
 local arguments = require "kvserver.base.arguments"
-local commands = require "kvserver.tools.console.commands"
+local commands = require "kvserver.tools.session.commands"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
 local mistake = require "kvserver.base.mistake"
-local sessions = require "kvserver.tools.console.session"
+local sessions = require "kvserver.tools.session"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
@@ -143,8 +143,8 @@ function M.rows()
 end
 
 --- Adds the commands to a connection, and creates the session in which they run.
--- @param node the connection to a node (see kvserver.tools.console.node)
--- @tparam table settings those of `new` in kvserver.tools.console.session
+-- @param node the connection to a node (see kvserver.tools.session.node)
+-- @tparam table settings those of `new` in kvserver.tools.session
 -- @return the session
 function M.open_session(node, settings)
   node.user_rows = M.rows()

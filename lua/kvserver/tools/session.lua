@@ -8,19 +8,19 @@
 -- output, everything else to standard error. After a command has written a file to standard output, results go to
 -- standard error, too.
 local arguments = require "kvserver.base.arguments"
-local commands = require "kvserver.tools.console.commands"
-local console_node = require "kvserver.tools.console.node"
+local commands = require "kvserver.tools.session.commands"
+local console_node = require "kvserver.tools.session.node"
 local diagnostics = require "kvserver.base.diagnostics"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
-local groups = require "kvserver.tools.console.groups"
-local hints = require "kvserver.tools.console.hints"
+local groups = require "kvserver.tools.session.groups"
+local hints = require "kvserver.tools.session.hints"
 local json = require "kvserver.json"
 local locals = require "kvserver.base.inspect_code.locals"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
 local program = require "kvserver.program"
-local render = require "kvserver.tools.console.render"
+local render = require "kvserver.tools.session.render"
 local script_file = require "kvserver.base.script_file"
 local signature = require "kvserver.base.signature"
 local sorted_keys = require("kvserver.base.values").sorted_keys
@@ -330,7 +330,7 @@ local function make_environment(self, words)
 end
 
 --- Creates a session.
--- @param node the node that the console is attached to (see kvserver.tools.console.node)
+-- @param node the node that the console is attached to (see kvserver.tools.session.node)
 -- @tparam table settings
 -- @tparam string settings.format the format of results (see kvserver.tools.console.options)
 -- @tparam boolean settings.terminal true: results go to a terminal
@@ -343,7 +343,7 @@ end
 -- @tparam string settings.ca the file with the certificate authorities, for `connect`
 -- @tparam table settings.words the global `arg`
 -- @return the session. The caller can change these fields:
---   - `style` (see kvserver.tools.console.render), `timing` and `rw`
+--   - `style` (see kvserver.tools.session.render), `timing` and `rw`
 --   - `prompting`: if true, messages do not begin with the name of the program
 --   - `page`: a function that shows a text in a pager. It returns false if it did not show the text
 function M.new(node, settings)

@@ -2,12 +2,12 @@
 --
 --     render.text({ a = { 1, 2 } }, { format = "yaml" })   --> "a:\n  - 1\n  - 2"
 --
--- For each format, there is a function that writes a view (kvserver.tools.console.view).
+-- For each format, there is a function that writes a view (kvserver.tools.session.view).
 local editline = require "kvserver.editline"
 local json = require "kvserver.json"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
-local view_of = require("kvserver.tools.console.view").of
+local view_of = require("kvserver.tools.session.view").of
 local views = require "kvserver.views"
 
 local M = {}

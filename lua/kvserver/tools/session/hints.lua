@@ -2,7 +2,7 @@
 --
 --     hints.for_error(session, "console:1: syntax error near 'a'", "get a")   --> 'did you mean kv.get("a")?'
 local admin_commands = require "kvserver.admin.commands"
-local phrases = require "kvserver.tools.console.phrases"
+local phrases = require "kvserver.tools.session.phrases"
 local statement = require "kvserver.base.statement"
 
 local M = {}
