@@ -2,7 +2,7 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
-local inspect = require "kvserver.tools.inspect"
+local inspect = require "kvserver.tools.inspect.directory"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"

@@ -1,7 +1,7 @@
 local child = require "spec.support.child"
 local directories = require "spec.support.directory"
 local disk = require "native.disk"
-local inspector = require "kvserver.tools.inspect"
+local inspector = require "kvserver.tools.inspect.directory"
 local json = require "kvserver.json"
 local kvsm = require "native.kvsm"
 local snapshots = require "native.snapshots"

@@ -5,7 +5,7 @@ local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
-local inspect = require "kvserver.tools.inspect"
+local inspect = require "kvserver.tools.inspect.directory"
 local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 

@@ -249,7 +249,7 @@ end
 -- @tparam table complete the configuration of the node
 function M.refuse_format_1(complete)
   if not complete.data then return end
-  local ok <const>, format <const> = pcall(require("kvserver.tools.inspect").read_format, complete.data)
+  local ok <const>, format <const> = pcall(require("kvserver.tools.inspect.directory").read_format, complete.data)
   if not ok then return end -- the node reports the I/O error when it opens the directory
   if not format or format.format ~= 1 then return end
   local stem = complete.data:gsub("/+$", "")
