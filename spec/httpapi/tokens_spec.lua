@@ -470,6 +470,12 @@ describe("an access token", function()
     writes:cancel()
   end)
 
+  it("is told first that it may not write the key of an addition, also in a transaction", function()
+    local other <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
+    assert.matches('has no right to write "b"', other:add("b").err_msg)
+    assert.matches('has no right to write "b"', other:txn { ["then"] = { { add = "b" } } }.err_msg)
+  end)
+
   it("can use the leases that it was granted; a token that may write only other keys cannot", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
     local grants <const> = { a1 = "rw", a2 = "rw", a3 = "rw" }

@@ -36,7 +36,7 @@ static const char *rights_name(enum op_rights rights) {
   case RIGHTS_READ_WRITE:
     return "read_write";
   case RIGHTS_OF_ITEMS:
-  case RIGHTS_OF_DIALECT:
+  case RIGHTS_WRITE_ALL:
     return "items";
   case RIGHTS_USE_LEASE:
   case RIGHTS_END_LEASE:

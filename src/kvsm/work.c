@@ -2,7 +2,7 @@
 
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
-#include "types/etcd.h"
+#include "types/effects.h"
 
 static uint64_t count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
@@ -14,118 +14,85 @@ static uint64_t count_prefix(const struct kvmap *map, struct bytes prefix, uint6
   return count;
 }
 
-/* Returns the work of copying the first `limit` entries whose keys start with `prefix`. A read copies them into its
- * result, and a deletion into the history. Stops counting at `max`. */
-static uint64_t tree_work(const struct kvsm_state *state, struct bytes prefix, uint64_t limit, uint64_t max) {
-  struct kvmap_cursor cursor;
-  struct bytes key, value;
-  uint64_t work = 0;
-  kvmap_seek(state->entries, prefix, &cursor);
-  for (; limit > 0 && work < max && kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &value); limit--)
-    work += 1 + (key.len + value.len) / WORK_UNIT_BYTES;
-  return work;
-}
-
-static uint64_t read_value_work(const struct kvsm_state *state, struct bytes key) {
-  struct bytes value;
-  return kvmap_get(state->entries, key, &value) ? value.len / WORK_UNIT_BYTES : 0;
-}
-
-/* Returns how many other keys the deletion of this key can delete (kvsm/leases.h). */
-static uint64_t count_guests(const struct leases *leases, struct bytes key) {
-  struct lease lease;
-  return leases->guests > 0 && leases_find(leases, leases_of_key(leases, key), &lease) ? lease.guests : 0;
-}
-
 static uint64_t count_held_keys(const struct kvsm_state *state, struct bytes session_id, uint64_t max) {
   return count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
 }
 
-/* ---- the work that depends on the state ----
- *
- * A key can be deleted only once, so the keys that earlier commands will write (`ahead`) are left out for a deletion:
+/* ---- the work of a command ---- */
+
+/* Returns how many other keys the deletion of this key can delete (kvsm/leases.h). Sets *is_guest. */
+static uint64_t count_guests(const struct leases *leases, struct bytes key, bool *is_guest) {
+  struct lease lease;
+  *is_guest = false;
+  if (leases->guests == 0) return 0;
+  const uint64_t id = leases_find_key(leases, key, is_guest);
+  return !*is_guest && leases_find(leases, id, &lease) && lease.ends_with_keys ? lease.guests : 0;
+}
+
+/* Returns the work of an effect on one key, besides the unit for its item. */
+static uint64_t key_work(const struct kvsm_state *state, const struct effect *effect) {
+  struct bytes stored;
+  bool is_guest;
+  if (effect->kind == EFFECT_DELETE) return count_guests(&state->leases, effect->range.first, &is_guest);
+  const bool copies_value = effect->kind == EFFECT_READ || effect->stores == VALUE_KEPT;
+  return copies_value && kvmap_get(state->entries, effect->range.first, &stored) ? stored.len / WORK_UNIT_BYTES : 0;
+}
+
+/* Returns the work of an effect on a prefix or an interval. A read copies the entries into its result, and a deletion
+ * into the history. Stops counting at `max`. */
+static uint64_t range_work(const struct kvsm_state *state, const struct effect *effect, uint64_t max) {
+  struct kvmap_cursor cursor;
+  struct bytes key, stored;
+  uint64_t work = 0, ended_guests = 0, passed_guests = 0;
+  kvmap_seek(state->entries, effect->range.first, &cursor);
+  for (uint64_t keys = 0; keys < effect->keys_max && work < max && ended_guests < max; keys++) {
+    if (!kvmap_next(&cursor, &key, &stored) || effect_ends_before(effect, key)) break;
+    work += 1 + (key.len + stored.len) / WORK_UNIT_BYTES;
+    if (effect->kind != EFFECT_DELETE) continue;
+    bool is_guest;
+    ended_guests += count_guests(&state->leases, key, &is_guest);
+    passed_guests += is_guest;
+  }
+  /* Guests often have the prefix of their lease's key. They must not count twice, or cheap deletions would be held. */
+  return work + (ended_guests > passed_guests ? ended_guests - passed_guests : 0);
+}
+
+/* A key can be deleted only once, so the keys that earlier commands will write (`ahead`) are left out for a deletion:
  * their work was counted for these commands. */
-
-uint64_t kvsm_delete_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead, uint64_t max) {
-  (void)ahead, (void)max;
-  return count_guests(&state->leases, command->key);
+static uint64_t effects_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                             uint64_t max) {
+  struct effects effects;
+  uint64_t work = 0;
+  effects_begin(&effects, command);
+  for (struct effect effect; work + effects.items_passed < max && effects_next(&effects, &effect);) {
+    if (effect.scope == SCOPE_KEY)
+      work += key_work(state, &effect);
+    else
+      work += (effect.kind == EFFECT_READ ? ahead : 0) + range_work(state, &effect, max - work);
+  }
+  return work + effects.items_passed;
 }
 
-uint64_t kvsm_delete_prefix_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                                 uint64_t max) {
-  (void)ahead;
-  return tree_work(state, command->key, command->limit, max);
-}
-
-uint64_t kvsm_release_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+/* The leader plans the work of OP_TIME with kvsm_plan_endings, and that of OP_FORGET with kvsm_plan_forgetting. */
+static uint64_t state_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
                            uint64_t max) {
   struct lease lease;
-  (void)ahead, (void)max;
-  return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
+  if (command->op == OP_RELEASE) return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
+  if (command->op == OP_SESSION_DESTROY) return count_held_keys(state, command->value, max);
+  return effects_work(state, command, ahead, max);
 }
 
-uint64_t kvsm_session_destroy_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                                   uint64_t max) {
-  (void)ahead;
-  return count_held_keys(state, command->value, max);
-}
-
-uint64_t kvsm_mdelete_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                           uint64_t max) {
-  struct bytes items = command->items;
-  (void)ahead;
-  uint64_t work = 0;
-  if (state->leases.guests == 0) return 0;
-  for (struct bytes key, value; work < max && command_next_item(OP_BATCH_DELETE, &items, &key, &value);)
-    work += count_guests(&state->leases, key);
-  return work;
-}
-
-uint64_t kvsm_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead, uint64_t max) {
-  struct bytes items = command->items;
-  (void)ahead;
-  uint64_t work = 0;
-  for (struct txn_item item; work < max && txn_next_item(&items, &item);) {
-    if (item.part != TXN_IF && item.op == TXN_GET) work += read_value_work(state, item.key);
-    if (item.part != TXN_IF && item.op == TXN_DELETE) work += count_guests(&state->leases, item.key);
+uint64_t kvsm_command_work(struct kvsm *sm, struct bytes encoded, uint64_t ahead, uint64_t max) {
+  struct command command;
+  uint64_t work = 1 + encoded.len / WORK_UNIT_BYTES;
+  if (!command_is_plain_put(encoded) && work < max && command_split(encoded, &command) == STATUS_OK) {
+    const bool has_leases = command.has_leases || op_has_operand(command.op, OPERAND_LEASED_ENTRIES);
+    if (has_leases) work += command.items_count; /* each item can write a lease, too */
+    mutex_lock(&sm->mutex);
+    if (work < max) work += state_work(sm->state, &command, ahead, max - work);
+    mutex_unlock(&sm->mutex);
   }
-  return work;
-}
-
-uint64_t kvsm_consul_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                              uint64_t max) {
-  struct bytes ops = command->value;
-  uint64_t work = 0;
-  for (struct consul_op op; work < max && consul_next_op(&ops, &op); work++) {
-    if (op.verb == VERB_GET_TREE) work += ahead + tree_work(state, op.key, UINT64_MAX, max - work);
-    if (op.verb == VERB_DELETE_TREE) work += tree_work(state, op.key, UINT64_MAX, max - work);
-    if (op.verb == VERB_GET || op.verb == VERB_GET_OR_EMPTY) work += read_value_work(state, op.key);
-    if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS) work += count_guests(&state->leases, op.key);
-  }
-  return work;
-}
-
-static uint64_t delete_range_work(const struct kvsm_state *state, struct key_range range, uint64_t max) {
-  struct kvmap_cursor cursor;
-  struct bytes key, value;
-  uint64_t work = 0;
-  kvmap_seek(state->entries, range.first, &cursor);
-  while (work < max && kvmap_next(&cursor, &key, &value) && !key_range_ends_before(range, key))
-    work += 1 + (key.len + value.len) / WORK_UNIT_BYTES + count_guests(&state->leases, key);
-  return work;
-}
-
-uint64_t kvsm_etcd_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                            uint64_t max) {
-  struct bytes items = command->value;
-  (void)ahead;
-  uint64_t work = 0;
-  for (struct etcd_item item; work < max && etcd_next_item(&items, &item); work++) {
-    if (item.kind == ETCD_DELETE || item.end.len > 0)
-      work += delete_range_work(state, etcd_item_range(&item), max - work);
-    if (item.kind == ETCD_PUT && (item.flags & ETCD_KEEPS_VALUE) != 0) work += read_value_work(state, item.key);
-  }
-  return work;
+  return work < max ? work : max;
 }
 
 /* ---- expiry ---- */

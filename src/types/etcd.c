@@ -54,16 +54,18 @@ bool etcd_next_item(struct bytes *items, struct etcd_item *out) {
   return true;
 }
 
+bool etcd_path_pass(struct etcd_path *path, const struct etcd_item *item, size_t end) {
+  path->at = end;
+  if (item->kind == ETCD_TXN) path->else_at = end + skipped_bytes(item);
+  if (item->kind == ETCD_ELSE) path->at += skipped_bytes(item);
+  return item->kind != ETCD_ELSE && (item->part == TXN_ELSE) == path->takes_else;
+}
+
 bool etcd_path_next(struct bytes items, struct etcd_path *path, struct etcd_item *out) {
   while (path->at < items.len) {
     struct bytes rest = bytes_make(items.data + path->at, items.len - path->at);
     if (!etcd_next_item(&rest, out)) return false;
-    path->at = items.len - rest.len;
-    if (out->kind == ETCD_TXN) path->else_at = path->at + skipped_bytes(out);
-    if (out->kind == ETCD_ELSE)
-      path->at += skipped_bytes(out);
-    else if ((out->part == TXN_ELSE) == path->takes_else)
-      return true;
+    if (etcd_path_pass(path, out, items.len - rest.len)) return true;
   }
   return false;
 }

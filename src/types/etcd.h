@@ -88,6 +88,8 @@ struct etcd_path {
   size_t else_at;  /* a tree: of the second branch of the last ETCD_TXN */
   bool takes_else; /* a list */
 };
+/* Passes the item that begins at path->at, and ends at the offset `end`. Returns whether etcd_path_next stops at it. */
+bool etcd_path_pass(struct etcd_path *path, const struct etcd_item *item, size_t end);
 /* Returns the next item on the path, which is no ETCD_ELSE. Returns false at the end. */
 bool etcd_path_next(struct bytes items, struct etcd_path *path, struct etcd_item *out);
 /* Turns to the second branch. Call this at an ETCD_TXN or a comparison, or at the beginning of a list. */

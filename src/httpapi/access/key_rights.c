@@ -2,6 +2,7 @@
 #include "httpapi/access/audit.h"
 #include "httpapi/access/internal.h"
 #include "httpapi/access/trace.h"
+#include "types/effects.h"
 #include "types/json.h"
 #include "types/key.h"
 
@@ -63,28 +64,29 @@ static bool may_use_leases(const struct request *request) {
   return token_writes(token) || forbid(request, token, RIGHT_WRITE, bytes_make("", 0));
 }
 
-/* For a transaction, `right` is ignored, because the type of each item determines which right it needs. */
-static bool check_items(const struct request *request, enum token_right right, const struct command *command) {
-  const struct token *token = access_token_of(request);
-  enum op_type op = command->op;
-  struct bytes rest = command->items, key, value;
-  bool allowed = true;
-  while (allowed && rest.len > 0) {
-    struct txn_item item;
-    uint64_t lease = command_item_lease(op, rest);
-    if (op == OP_TXN && txn_next_item(&rest, &item)) {
-      key = item.key;
-      right = item.part == TXN_IF || item.op == TXN_GET ? RIGHT_READ : RIGHT_WRITE;
-      if (item.op == TXN_ADD && !token_allows(token, RIGHT_READ, key)) return forbid(request, token, RIGHT_READ, key);
-    } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
-      break;
-    }
-    trace_set_key(request, key);
-    if (token->admin) break;
-    allowed = token_allows(token, right, key) || forbid(request, token, right, key);
-    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, command, lease);
+/* The state machine checks the use of sessions. */
+static bool check_effects(const struct request *request, const struct command *command) {
+  struct effects effects;
+  effects_begin(&effects, command);
+  for (struct effect effect; effects_next(&effects, &effect);) {
+    const struct bytes prefix = effect_prefix(&effect);
+    const bool writes = effect_writes(&effect);
+    if (!access_check_prefix(request, writes ? RIGHT_WRITE : RIGHT_READ, prefix)) return false;
+    if (access_token_of(request)->admin) break; /* the request has its key now */
+    if (effect.reveals && !access_check_prefix(request, RIGHT_READ, prefix)) return false;
+    const bool names_lease = effect.lease != 0 && effect.lease < LEASE_NEW;
+    if (names_lease && !effect.defers_lease_check && !check_lease(request, command, effect.lease)) return false;
   }
-  return allowed;
+  return true;
+}
+
+static bool check_listed_keys(const struct request *request) {
+  struct bytes rest = buffer_view(&request->body->items);
+  for (struct bytes key, unused; command_next_item(OP_BATCH_DELETE, &rest, &key, &unused);) {
+    if (!access_check_prefix(request, RIGHT_READ, key)) return false;
+    if (access_token_of(request)->admin) break;
+  }
+  return true;
 }
 
 bool access_check_read(const struct request *request) {
@@ -92,25 +94,18 @@ bool access_check_read(const struct request *request) {
   if (route->access != ACCESS_KEYS || route_writes(route)) return true;
   if ((route->params & PARAM(PATH_LEASE)) != 0)
     return check_lease(request, &(struct command){0}, request->params.lease);
-  if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
-    return check_items(request, RIGHT_READ,
-                       &(struct command){.op = OP_BATCH_DELETE, .items = buffer_view(&request->body->items)});
+  if ((route->required & BODY_BIT(BODY_KEYS)) != 0) return check_listed_keys(request);
   return access_check_prefix(request, RIGHT_READ, request->params.key);
 }
 
 bool access_check_command(const struct request *request, const struct command *command) {
-  enum op_rights rights = command_row(command)->rights;
-  bool reads = rights == RIGHTS_READ_WRITE || command->condition.type != CONDITION_NONE;
-  switch (rights) {
+  switch (command_row(command)->rights) {
   case RIGHTS_WRITE:
   case RIGHTS_READ_WRITE:
-    return access_check_prefix(request, RIGHT_WRITE, command->key) &&
-           (!reads || access_check_prefix(request, RIGHT_READ, command->key)) &&
-           (command->lease == 0 || check_lease(request, command, command->lease));
   case RIGHTS_OF_ITEMS:
-    return check_items(request, RIGHT_WRITE, command);
-  case RIGHTS_OF_DIALECT:
-    return request->route->dialect->check_rights(request, command);
+    return check_effects(request, command);
+  case RIGHTS_WRITE_ALL:
+    return access_check_prefix(request, RIGHT_WRITE, bytes_of(""));
   case RIGHTS_USE_LEASE:
   case RIGHTS_END_LEASE:
     if (command->op == OP_CHOSEN_LEASE) return may_use_leases(request); /* it only makes a new lease */

@@ -124,7 +124,6 @@ void consul_write_txn(const struct request *request, struct bytes ops);
 
 /* ---- write.c ---- */
 
-bool consul_check_rights(const struct request *request, const struct command *command); /* see struct dialect */
 /* Like call_begin_write. `finish` must respond, and end the call. call->kept is empty, and free for the route. */
 struct call *consul_begin_write(const struct request *request,
                                 void (*finish)(struct call *call, const struct apply_result *result));

@@ -40,17 +40,6 @@ struct call *consul_begin_write(const struct request *request,
   return call;
 }
 
-/* An operation with a condition needs the right to read, too. The state machine checks the use of sessions. */
-bool consul_check_rights(const struct request *request, const struct command *command) {
-  struct bytes ops = command->value;
-  for (struct consul_op op; consul_next_op(&ops, &op);) {
-    bool is_blind = op.verb == VERB_SET || op.verb == VERB_DELETE || op.verb == VERB_DELETE_TREE;
-    if (consul_verb_writes(op.verb) && !access_check_prefix(request, RIGHT_WRITE, op.key)) return false;
-    if (!is_blind && !access_check_prefix(request, RIGHT_READ, op.key)) return false;
-  }
-  return true;
-}
-
 /* Refuses a request that has more than one of the parameters in `exclusive`. */
 static bool check_exclusive(const struct request *request, const struct consul_query *query, uint32_t exclusive,
                             const char *names) {
