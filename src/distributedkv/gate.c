@@ -1,7 +1,27 @@
 #include "distributedkv/gate.h"
 
+#include "base/check.h"
 #include "distributedkv/internal.h"
 #include "kvsm/growth.h"
+
+struct gate_permit {
+  enum reach { REACH_NO_KEYS, REACH_SOME_KEYS, REACH_ALL_KEYS } reach;
+};
+
+static const struct gate_permit no_keys = {REACH_NO_KEYS}, some_keys = {REACH_SOME_KEYS}, all_keys = {REACH_ALL_KEYS};
+
+const struct gate_permit *gate_permit(const struct token *token, struct bytes prefix) {
+  if (!token_allows(token, RIGHT_READ, prefix)) return NULL;
+  return prefix.len == 0 ? &all_keys : &some_keys;
+}
+
+const struct gate_permit *gate_permit_no_keys(void) {
+  return &no_keys;
+}
+
+static bool reaches(const struct gate_permit *permit, enum reach reach) {
+  return permit != NULL && permit->reach >= reach;
+}
 
 static bool has_key(struct kvsm *sm, struct bytes key) {
   struct bytes value;
@@ -27,30 +47,51 @@ enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, s
   return GATE_OPEN;
 }
 
-bool gate_get(struct gate_state *state, struct bytes key, size_t bytes_max, struct buffer *out,
-              struct key_versions *versions) {
+bool gate_get(struct gate_state *state, const struct gate_permit *permit, struct bytes key, size_t bytes_max,
+              struct buffer *out, struct key_versions *versions) {
+  CHECK(reaches(permit, REACH_SOME_KEYS));
   return kvsm_get(state->sm, key, bytes_max, out, versions);
+}
+
+struct kvsm_view *gate_take_view(struct gate_state *state, const struct gate_permit *permit) {
+  CHECK(reaches(permit, REACH_NO_KEYS));
+  return kvsm_view_take(state->sm);
+}
+
+struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state, const struct gate_permit *permit) {
+  CHECK(reaches(permit, REACH_ALL_KEYS));
+  return kvsm_snapshot_take(state->sm);
+}
+
+struct kvsm_view *gate_take_view_before(struct distributedkv *dkv, const struct gate_permit *permit) {
+  CHECK(reaches(permit, REACH_SOME_KEYS));
+  return kvsm_view_take_before(dkv->state.sm);
 }
 
 uint64_t gate_lease_after(struct gate_state *state, uint64_t after) {
   return kvsm_lease_after(state->sm, after);
 }
 
-void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
-                     void *context) {
-  kvsm_lease_keys(state->sm, lease, after, found, context);
+struct lease_listing {
+  const struct token *token;
+  bool is_owner, is_forbidden;
+  kvsm_found_key *found;
+  void *context;
+};
+
+static bool list_key(void *context, struct bytes key) {
+  struct lease_listing *listing = context;
+  listing->is_forbidden = !listing->is_owner && gate_permit(listing->token, key) == NULL;
+  return !listing->is_forbidden && listing->found(listing->context, key);
 }
 
-struct kvsm_view *gate_take_view(struct gate_state *state) {
-  return kvsm_view_take(state->sm);
-}
-
-struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state) {
-  return kvsm_snapshot_take(state->sm);
-}
-
-struct kvsm_view *gate_take_view_before(struct distributedkv *dkv) {
-  return kvsm_view_take_before(dkv->state.sm);
+bool gate_lease_keys(struct gate_state *state, const struct token *token, uint64_t lease, struct bytes after,
+                     kvsm_found_key *found, void *context) {
+  struct kvsm_lease record;
+  const bool is_owner = token->number != 0 && kvsm_lease(state->sm, lease, &record) && record.owner == token->number;
+  struct lease_listing listing = {.token = token, .is_owner = is_owner, .found = found, .context = context};
+  kvsm_lease_keys(state->sm, lease, after, list_key, &listing);
+  return !listing.is_forbidden;
 }
 
 void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view) {

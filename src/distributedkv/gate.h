@@ -4,6 +4,9 @@
  * connection, or for a change. Meanwhile a snapshot can replace the state with one whose keys are not loaded yet. So
  * the reader asks the gate at the moment at which it reads.
  *
+ * The keys also need a PERMIT, which a reader gets only by naming its client's token and the keys that it will read. So
+ * no route can forget to check the rights. A view still has all keys, so a reader must keep to those that it has named.
+ *
  * No reader can go around the gate: struct distributedkv is private, and no function here returns the state machine. So
  * the functions below, and those of a view or a snapshot, are all that a request can do with the state. */
 #ifndef KV_DISTRIBUTEDKV_GATE_H
@@ -29,7 +32,14 @@ enum gate_verdict {
   GATE_APPLYING /* the next index ends this */
 };
 
-struct gate_state; /* a state that has passed the gate */
+struct gate_state;  /* a state that has passed the gate */
+struct gate_permit; /* the proof that a token may read the keys that its reader has named; is never freed */
+
+/* Returns a permit for the keys that begin with `prefix`; NULL if the token may not read them. A reader of several
+ * ranges asks for each of them, and keeps any of the permits. */
+const struct gate_permit *gate_permit(const struct token *token, struct bytes prefix);
+/* Returns a permit for a view from which no key is read, but only its index or its sessions. */
+const struct gate_permit *gate_permit_no_keys(void);
 
 /* Returns whether a read may use the state now. Only with GATE_OPEN, sets *state, unless `state` is NULL. The caller
  * borrows it until its callback returns; a view or a snapshot that it has taken stays valid. */
@@ -37,17 +47,20 @@ enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, s
 
 /* kvsm/kvsm.h describes the function of the state machine that each of the following functions calls. */
 
-/* The keys need an open gate. */
-bool gate_get(struct gate_state *state, struct bytes key, size_t bytes_max, struct buffer *out,
-              struct key_versions *versions);
-uint64_t gate_lease_after(struct gate_state *state, uint64_t after);
-void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
-                     void *context);
-struct kvsm_view *gate_take_view(struct gate_state *state);
-struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state);
-
+/* The keys need an open gate, and a permit that is not NULL. */
+bool gate_get(struct gate_state *state, const struct gate_permit *permit, struct bytes key, size_t bytes_max,
+              struct buffer *out, struct key_versions *versions);
+struct kvsm_view *gate_take_view(struct gate_state *state, const struct gate_permit *permit);
+/* Needs a permit for all keys. */
+struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state, const struct gate_permit *permit);
 /* A state that has just applied a write has its keys. Call this only in the callback `done` of this write. */
-struct kvsm_view *gate_take_view_before(struct distributedkv *dkv);
+struct kvsm_view *gate_take_view_before(struct distributedkv *dkv, const struct gate_permit *permit);
+
+uint64_t gate_lease_after(struct gate_state *state, uint64_t after);
+/* The owner of a lease may list all its keys. For any other token, stops before the first key that it may not read, and
+ * returns false. */
+bool gate_lease_keys(struct gate_state *state, const struct token *token, uint64_t lease, struct bytes after,
+                     kvsm_found_key *found, void *context);
 
 /* A view or a snapshot has passed the gate. */
 void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view);

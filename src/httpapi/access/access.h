@@ -71,28 +71,28 @@ bool access_check_route(const struct request *request);
 /* Checks the right to add the member `id`, for a route with ACCESS_JOIN. */
 bool access_check_join(const struct request *request, struct bytes id);
 /* For a read with ACCESS_KEYS, checks the right for the lease in the path, the `keys` of the body, or else the selected
- * key or prefix. */
-bool access_check_read(const struct request *request);
+ * key or prefix. Sets request->permit for these keys. */
+bool access_check_read(struct request *request);
 /* Checks a right for all keys that begin with `prefix`. */
 bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix);
+/* Like access_check_prefix with RIGHT_READ. Returns the permit for the gate, or NULL instead of false. */
+const struct gate_permit *access_permit(const struct request *request, struct bytes prefix);
 /* Checks the rights for all keys of a command. A condition needs the right to read its key. */
 bool access_check_command(const struct request *request, const struct command *command);
+/* Like access_permit, for all keys that a command names. This is for a transaction that only reads. */
+const struct gate_permit *access_permit_command(const struct request *request, const struct command *command);
 
 /* Sets `pass`, so that rights can be checked again after the request was freed. */
 void access_keep(const struct request *request, struct access_pass *pass);
+/* Returns the token of a client, which is valid like request.token. A removed or expired token has no rights. */
+const struct token *access_token(struct httpapi *api, const struct access_pass *pass);
 /* Returns whether the token still exists in the applied state, and has not expired. The rights of a token never change,
  * so this is enough to confirm an earlier check. */
 bool access_is_valid(struct httpapi *api, const struct access_pass *pass);
 /* Returns the loop time at which the token expires; UINT64_MAX: never; 0: it is not valid. */
 uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pass);
-/* Returns the loop time until which a client has `right` for all keys that begin with `prefix`. Returns 0 if the client
- * lacks this right, and UINT64_MAX if the right never expires. */
-uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
-                                 struct bytes prefix);
 /* These two functions return whether a client may use a lease or a session (kvsm/rights.h). */
 bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t lease, uint64_t owner);
 bool access_allows_session(struct httpapi *api, const struct access_pass *pass, const struct session *session);
-/* Returns whether a client has the token `owner`, or all rights. */
-bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
 
 #endif

@@ -6,8 +6,8 @@
 
 enum { KEY_SHOWN_BYTES_MAX = 128 }; /* maximum number of bytes of a key in error messages */
 
-/* Stands for a token that was removed. */
-extern const struct token access_no_rights;
+extern const struct token access_all_rights; /* of a member, the console, or any client without --tokens */
+extern const struct token access_no_rights;  /* of a token that was removed */
 
 bool access_is_member(const struct httpapi *api, const char *id);
 /* Returns the id in the client's certificate; "": none. The certificate of a forwarded request belongs to the

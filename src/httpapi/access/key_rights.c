@@ -33,7 +33,16 @@ static bool forbid(const struct request *request, const struct token *token, enu
   return false;
 }
 
+const struct gate_permit *access_permit(const struct request *request, struct bytes prefix) {
+  const struct token *token = access_token_of(request);
+  const struct gate_permit *permit = gate_permit(token, prefix);
+  trace_set_key(request, prefix);
+  if (permit == NULL) forbid(request, token, RIGHT_READ, prefix);
+  return permit;
+}
+
 bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
+  if (right == RIGHT_READ) return access_permit(request, prefix) != NULL;
   const struct token *token = access_token_of(request);
   trace_set_key(request, prefix);
   return token->admin || token_allows(token, right, prefix) || forbid(request, token, right, prefix);
@@ -80,22 +89,28 @@ static bool check_effects(const struct request *request, const struct command *c
   return true;
 }
 
-static bool check_listed_keys(const struct request *request) {
-  struct bytes rest = buffer_view(&request->body->items);
-  for (struct bytes key, unused; command_next_item(OP_BATCH_DELETE, &rest, &key, &unused);) {
-    if (!access_check_prefix(request, RIGHT_READ, key)) return false;
-    if (access_token_of(request)->admin) break;
+const struct gate_permit *access_permit_command(const struct request *request, const struct command *command) {
+  const struct gate_permit *permit = gate_permit_no_keys();
+  struct effects effects;
+  effects_begin(&effects, command);
+  for (struct effect effect; effects_next(&effects, &effect);) {
+    permit = access_permit(request, effect_prefix(&effect));
+    if (permit == NULL || access_token_of(request)->admin) break;
   }
-  return true;
+  return permit;
 }
 
-bool access_check_read(const struct request *request) {
+bool access_check_read(struct request *request) {
   const struct route *route = request->route;
   if (route->access != ACCESS_KEYS || route_writes(route)) return true;
   if ((route->params & PARAM(PATH_LEASE)) != 0)
     return check_lease(request, &(struct command){0}, request->params.lease);
-  if ((route->required & BODY_BIT(BODY_KEYS)) != 0) return check_listed_keys(request);
-  return access_check_prefix(request, RIGHT_READ, request->params.key);
+  if ((route->required & BODY_BIT(BODY_KEYS)) != 0) /* the keys are encoded like those of an mdelete */
+    request->permit = access_permit_command(
+        request, &(struct command){.op = OP_BATCH_DELETE, .items = buffer_view(&request->body->items)});
+  else
+    request->permit = access_permit(request, request->params.key);
+  return request->permit != NULL;
 }
 
 bool access_check_command(const struct request *request, const struct command *command) {

@@ -28,29 +28,19 @@ uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pa
   return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
 }
 
-uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
-                                 struct bytes prefix) {
+const struct token *access_token(struct httpapi *api, const struct access_pass *pass) {
   uint64_t expires_ms;
-  if (!pass->has_token) return UINT64_MAX;
+  if (!pass->has_token) return &access_all_rights;
   const struct token *token = token_of_pass(api, pass, &expires_ms);
-  if (token == NULL || !token_allows(token, right, prefix)) return 0;
-  return access_valid_until_ms(api, pass);
+  return token != NULL ? token : &access_no_rights;
 }
 
 static uint64_t number_of_pass(struct httpapi *api, const struct access_pass *pass) {
-  uint64_t expires_ms;
-  if (!pass->has_token) return 0;
-  const struct token *token = token_of_pass(api, pass, &expires_ms);
-  return access_number_for_leases(token != NULL ? token : &access_no_rights);
+  return access_number_for_leases(access_token(api, pass));
 }
 
 bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t lease, uint64_t owner) {
   return gate_allows_lease(api->dkv, number_of_pass(api, pass), lease, owner, KVSM_USE);
-}
-
-bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
-  uint64_t number = number_of_pass(api, pass);
-  return number == 0 || number == owner;
 }
 
 bool access_allows_session(struct httpapi *api, const struct access_pass *pass, const struct session *session) {

@@ -23,7 +23,8 @@ struct call {
     call_reader *finish;   /* NULL for a write */
     struct gate_need need; /* all zeros at first; call_read clears the age if the read is linearizable */
     struct access_pass pass;
-    struct read_copy *copy; /* see calls/read_copies.h; NULL: none */
+    const struct gate_permit *permit; /* NULL: the call reads no keys */
+    struct read_copy *copy;           /* see calls/read_copies.h; NULL: none */
   } read;
   struct {
     void (*finish)(struct call *call, const struct apply_result *result); /* responds, and ends the call */
@@ -53,8 +54,9 @@ void call_end(struct call *call);
 void call_delay(struct call *call, enum wait_name name, uint64_t delay_ms, void (*then)(struct call *call));
 /* Cancels the calls in flight, and frees all calls. */
 void calls_destroy(struct httpapi *api);
-/* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */
-struct call *call_begin_read(const struct request *request, call_reader *finish);
+/* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond.
+ * `permit` is for the keys that it reads (access_permit); NULL: it takes neither keys nor a view from the gate. */
+struct call *call_begin_read(const struct request *request, const struct gate_permit *permit, call_reader *finish);
 /* A stale read becomes linearizable if the state is too old for call->read.need. At a follower that is behind, the
  * leader may answer a linearizable read; then `finish` never runs. */
 void call_read(struct call *call, enum read_policy policy);

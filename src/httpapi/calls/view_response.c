@@ -14,7 +14,9 @@ struct call *view_response_admit(const struct request *request, const struct com
     access_refuse_token(request->api, request->exchange);
     return NULL;
   }
-  if (!trust_admit(&read) || !access_check_command(request, command)) return NULL;
+  if (!trust_admit(&read)) return NULL;
+  const struct gate_permit *permit = access_permit_command(request, command);
+  if (permit == NULL) return NULL;
   struct command checked = *command;
   checked.binary_keys = true; /* a read does not enter the log, so it needs no level */
   const char *fault = checked.items_count > 0 ? command_validate_head(&checked) : command_validate(&checked);
@@ -23,7 +25,7 @@ struct call *view_response_admit(const struct request *request, const struct com
     return NULL;
   }
   http_exchange_set_effect(request->exchange, HTTP_EFFECT_READ);
-  return call_begin_read(request, finish);
+  return call_begin_read(request, permit, finish);
 }
 
 static enum http_next fail(struct view_response *response, enum err_code code, const char *text, struct buffer *out) {
@@ -47,7 +49,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
     if (verdict == GATE_TOO_OLD) return fail(response, ERR_NO_LEADER, API_OLD_STATE, out);
     if (verdict != GATE_OPEN) return fail(response, ERR_NOT_READY, API_LOADING, out);
     response->has_begun = true;
-    held_view_keep(api, &response->held, gate_take_view(state));
+    held_view_keep(api, &response->held, gate_take_view(state, response->permit));
   }
   if (response->held.view == NULL) return fail_without_view(response, out);
   enum http_next next = response->write(response, out);
@@ -81,6 +83,7 @@ static void start(struct call *call, struct view_response *response, struct byte
   response->exchange = call->exchange;
   response->held.on_loss = lose_view;
   response->pass = call->read.pass;
+  response->permit = call->read.permit;
   response->need = call->read.need;
   response->input = call->kept;
   buffer_init(&call->kept);

@@ -23,6 +23,7 @@ struct view_response {
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;
+  const struct gate_permit *permit;
   struct gate_need need;
   struct buffer input;   /* the former call.kept */
   struct buffer scratch; /* for `write` */

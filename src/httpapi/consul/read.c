@@ -46,6 +46,7 @@ struct reader {
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;
+  const struct gate_permit *permit;
   struct gate_need need;
   struct read_params params;
   struct buffer text;
@@ -242,7 +243,7 @@ static enum watch_news find_news(struct reader *reader, struct gate_state *state
     uint64_t known = params->index > reader->unchanged_index ? params->index : reader->unchanged_index;
     return gate_sessions_index(reader->api->dkv) > known ? WATCH_CHANGED : WATCH_UNCHANGED;
   }
-  struct kvsm_view *view = gate_take_view(state);
+  struct kvsm_view *view = gate_take_view(state, reader->permit);
   struct key_versions versions;
   struct bytes value;
   bool exists = reads_one_key(params->subject) && kvsm_view_get(view, reader->key, &value, &versions);
@@ -320,7 +321,7 @@ static void begin_measuring(struct reader *reader, struct gate_state *state) {
   struct session session;
   reader->is_fresh = gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN;
   reader->age = consul_age(api, reader->need);
-  held_view_keep(api, &reader->shown, gate_take_view(state));
+  held_view_keep(api, &reader->shown, gate_take_view(state, reader->permit));
   bool has_indices = kvsm_view_has_change_indices(reader->shown.view);
   if (reader->params.skips_index) {
     reader->index = kvsm_view_index(reader->shown.view);
@@ -443,8 +444,9 @@ static uint64_t last_present(const struct kvsm_view *view, enum subject subject,
 static struct bytes choose_key(const struct call *call, struct gate_state *state, enum subject subject,
                                struct bytes sent) {
   struct bytes clean = clean_key(sent, &call->api->value);
-  if (access_allowed_until_ms(call->api, &call->read.pass, RIGHT_READ, clean) == 0) return sent;
-  struct kvsm_view *view = gate_take_view(state);
+  const struct gate_permit *permit = gate_permit(access_token(call->api, &call->read.pass), clean);
+  if (permit == NULL) return sent;
+  struct kvsm_view *view = gate_take_view(state, permit);
   bool is_meant = last_present(view, subject, clean) > last_present(view, subject, sent);
   gate_release_view(call->api->dkv, view);
   return is_meant ? clean : sent;
@@ -467,6 +469,7 @@ static void finish_read(struct call *call, struct gate_state *state) {
   reader->api = api;
   reader->exchange = call->exchange;
   reader->pass = call->read.pass;
+  reader->permit = call->read.permit;
   reader->need = call->read.need;
   reader->params = *params;
   buffer_reserve(&reader->text, call->kept.len);
@@ -493,7 +496,10 @@ void consul_call_read(struct call *call, const struct consul_query *query) {
 /* Starts the read of request->params.key, or of the session `id`. */
 static void start_read(const struct request *request, const struct consul_query *query, enum subject subject,
                        struct session_id id) {
-  struct call *call = call_begin_read(request, finish_read);
+  const struct gate_permit *permit =
+      reads_sessions(subject) ? gate_permit_no_keys() : access_permit(request, request->params.key);
+  if (permit == NULL) return;
+  struct call *call = call_begin_read(request, permit, finish_read);
   struct bytes ignored;
   const bool skips_index =
       subject == READ_NAMES && query->index == 0 && http_header_find(request->http, SKIP_INDEX_HEADER, &ignored);
@@ -522,10 +528,9 @@ void route_consul_get(struct request *request) {
   if ((query.present & QUERY(RAW)) != 0 && subject != READ_RAW) input_ignore(request, bytes_of("raw"));
   if (query.text.len > 0 && subject != READ_NAMES) input_ignore(request, bytes_of("separator"));
   if (!consul_read_key(request, !reads_one_key(subject))) return;
-  if (has_empty_segment(request) && request->token != NULL &&
-      !token_allows(request->token, RIGHT_READ, request->params.key))
+  if (has_empty_segment(request) && request->token != NULL && gate_permit(request->token, request->params.key) == NULL)
     request->params.key = clean_key(request->params.key, &request->api->value);
-  if (access_check_read(request)) start_read(request, &query, subject, (struct session_id){{0}});
+  start_read(request, &query, subject, (struct session_id){{0}});
 }
 
 void route_consul_info(struct request *request) {

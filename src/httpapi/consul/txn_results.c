@@ -240,7 +240,7 @@ static void append_results(const struct call *call, struct bytes results, struct
   bool is_first = true;
   buffer_append_text(out, RESULTS_BEGIN);
   for (struct consul_result found; consul_next_result(&results, &found);) {
-    if (access_allowed_until_ms(call->api, &call->read.pass, RIGHT_READ, found.entry.key) == 0) continue;
+    if (gate_permit(access_token(call->api, &call->read.pass), found.entry.key) == NULL) continue;
     begin_result(out, is_first, &found.entry);
     base64_encode(found.entry.value, out);
     end_result(out, &found.entry);

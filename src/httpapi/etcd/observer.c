@@ -64,24 +64,25 @@ static enum http_next begin_entry(struct observer *observer, uint64_t revision, 
 static enum http_next search_queue(struct observer *observer, struct buffer *out) {
   struct httpapi *api = observer->api;
   struct queue_search *search = &observer->search;
+  const struct gate_permit *permit = observer->watcher->permit;
   struct gate_state *state;
   if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {
     http_exchange_wake_at(observer->exchange, dkv_now_ms(api->dkv) + QUEUE_RETRY_MS);
     return HTTP_NEXT_LATER;
   }
   if (!search->is_running) observer->search_index = gate_last_applied(api->dkv);
-  if (!queue_search_step(search, api, state, watch_key(observer->watcher), QUEUE_FIRST)) return HTTP_NEXT_MORE;
+  if (!queue_search_step(search, api, state, permit, watch_key(observer->watcher), QUEUE_FIRST)) return HTTP_NEXT_MORE;
   if (search->created == 0 && !observer->output.is_stream)
     return fail(observer, ERR_OF_QUEUE, "election: no leader", out);
 
   /* Only a key that has existed during the whole search is sure to be the first one. */
   struct key_versions versions = {0};
-  if (search->created != 0) versions = queue_versions(api, state, buffer_view(&search->found));
+  if (search->created != 0) versions = queue_versions(api, state, permit, buffer_view(&search->found));
   if (versions.created != search->created || versions.created > observer->search_index) return HTTP_NEXT_MORE;
   observer->is_following = true;
   watch_skip_history(observer->watcher);
   if (versions.created == 0 || versions.modified == observer->sent.modified) return HTTP_NEXT_MORE;
-  gate_get(state, buffer_view(&search->found), SIZE_MAX, &observer->value, &observer->sent);
+  gate_get(state, permit, buffer_view(&search->found), SIZE_MAX, &observer->value, &observer->sent);
   return begin_entry(observer, gate_revisions(api->dkv).last_change, out);
 }
 
@@ -153,7 +154,8 @@ static void begin_response(struct call *call, struct gate_state *state) {
   (void)state; /* each step of the search passes the gate */
   *observer = (struct observer){
       .api = call->api, .exchange = call->exchange, .pass = call->read.pass, .needs_leader = asked->needs_leader};
-  observer->watcher = watch_open(call->api, call->exchange, buffer_view(&call->kept), true, call->request.index);
+  observer->watcher =
+      watch_open(call->api, call->exchange, call->read.permit, buffer_view(&call->kept), true, call->request.index);
   etcd_output_init(&observer->output, call->api, call->exchange);
   observer->output.is_stream = asked->is_stream;
   http_exchange_stream(call->exchange, 200, observer->output.content_type, bytes_of("X-Accel-Buffering: no\r\n"),
@@ -167,8 +169,9 @@ static void read_queue(const struct request *request, bool is_stream) {
     request_refuse(request, ERR_TOO_LARGE, "name: longer than --max-key-bytes");
     return;
   }
-  if (!access_check_prefix(request, RIGHT_READ, buffer_view(prefix))) return;
-  struct call *call = call_begin_read(request, begin_response);
+  const struct gate_permit *permit = access_permit(request, buffer_view(prefix));
+  if (permit == NULL) return;
+  struct call *call = call_begin_read(request, permit, begin_response);
   *CALL_DATA(call, struct observer_call) = (struct observer_call){is_stream, etcd_needs_leader(request->http)};
   buffer_append_bytes(&call->kept, buffer_view(prefix));
   call_read(call, READ_POLICY_READINDEX);

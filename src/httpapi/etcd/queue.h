@@ -27,12 +27,13 @@ struct queue_search {
 /* Searches for the last key that was created before the index `before`; with QUEUE_FIRST, for the first of all keys.
  * Returns true when the search is complete. The next call then begins a new one. */
 enum { QUEUE_FIRST = 0 };
-bool queue_search_step(struct queue_search *search, struct httpapi *api, struct gate_state *state, struct bytes prefix,
-                       uint64_t before);
+bool queue_search_step(struct queue_search *search, struct httpapi *api, struct gate_state *state,
+                       const struct gate_permit *permit, struct bytes prefix, uint64_t before);
 void queue_search_deinit(struct queue_search *search);
 
 /* Returns the versions of a key, which are 0 if it does not exist. */
-struct key_versions queue_versions(struct httpapi *api, struct gate_state *state, struct bytes key);
+struct key_versions queue_versions(struct httpapi *api, struct gate_state *state, const struct gate_permit *permit,
+                                   struct bytes key);
 
 /* A survey is a TxnRequest with which a follower that is behind learns the place of a key from the leader. It skips the
  * search of the queue if the key was created at the revision `written`. */

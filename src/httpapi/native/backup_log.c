@@ -125,7 +125,7 @@ void route_backup_log(struct request *request) {
   /* A client polls many times per second, which would bury all other lines of the audit log. */
   if (!activity_note_poll(trace_client(request->exchange), dkv_now_ms(request->api->dkv), AUDIT_INTERVAL_MS))
     audit_set_administrative(request->exchange, false);
-  struct call *call = call_begin_read(request, finish_log);
+  struct call *call = call_begin_read(request, NULL, finish_log);
   call->read.need.is_copy = true; /* there is no digest between the parts of a command */
   *CALL_DATA(call, struct log_read) =
       (struct log_read){.has_after = (params->present & PARAM(AFTER_INDEX)) != 0,

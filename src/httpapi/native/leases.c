@@ -32,9 +32,6 @@ static void append_lease(uint64_t number, const struct kvsm_lease *lease, struct
 
 /* The part of the response that lists the keys of a lease. */
 struct key_list {
-  const struct call *call;
-  bool is_owner; /* any other token needs the right to read the keys */
-  bool is_forbidden;
   struct buffer *out;
   size_t limit;
   size_t count;
@@ -42,13 +39,14 @@ struct key_list {
   bool more;
 };
 
+static bool is_full(const struct key_list *list) {
+  return list->count == list->limit || list->out->len >= SCAN_BYTES_MAX;
+}
+
 static bool append_key(void *context, struct bytes key) {
   struct key_list *list = context;
-  list->more = list->count == list->limit || list->out->len >= SCAN_BYTES_MAX;
+  list->more = is_full(list);
   if (list->more) return false;
-  list->is_forbidden =
-      !list->is_owner && access_allowed_until_ms(list->call->api, &list->call->read.pass, RIGHT_READ, key) == 0;
-  if (list->is_forbidden) return false;
   if (list->count++ > 0) buffer_append_byte(list->out, ',');
   list->last_at = list->out->len;
   json_write_key(list->out, key);
@@ -75,14 +73,14 @@ static void finish_get(struct call *call, struct gate_state *state) {
     return;
   }
   struct buffer *out = &api->reply;
-  struct key_list list = {
-      .call = call, .is_owner = access_owns_lease(api, &call->read.pass, lease.owner), .out = out, .limit = get->limit};
+  struct key_list list = {.out = out, .limit = get->limit};
   buffer_clear(out);
   buffer_append_text(out, "{\"ok\":true,");
   append_lease(get->lease, &lease, out);
   buffer_append_text(out, ",\"keys\":[");
-  gate_lease_keys(state, get->lease, get->after, append_key, &list);
-  if (list.is_forbidden) {
+  const bool is_allowed =
+      gate_lease_keys(state, access_token(api, &call->read.pass), get->lease, get->after, append_key, &list);
+  if (!is_allowed && !is_full(&list)) {
     api_write_error(
         api, call->exchange, ERR_FORBIDDEN,
         "lease: has keys that this token may not read; use a token that may read and write them, or an admin token");
@@ -90,7 +88,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
   }
   size_t end = out->len;
   buffer_append_text(out, "],\"next\":");
-  if (list.more) {
+  if (list.more || !is_allowed) { /* a forbidden key after a full page fails the next page */
     buffer_reserve(out, end - list.last_at);
     buffer_append(out, out->data + list.last_at, end - list.last_at);
   } else {
@@ -102,7 +100,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
 
 void route_lease_get(struct request *request) {
   const struct params *params = &request->params;
-  struct call *call = call_begin_read(request, finish_get);
+  struct call *call = call_begin_read(request, NULL, finish_get);
   buffer_append_bytes(&call->kept, params->after);
   *CALL_DATA(call, struct lease_call) =
       (struct lease_call){params->lease, buffer_view(&call->kept), (size_t)params->limit};
@@ -147,7 +145,7 @@ void route_lease_list(struct request *request) {
     request_refuse(request, ERR_BAD_REQUEST, "after: expected the number of a lease");
     return;
   }
-  struct call *call = call_begin_read(request, finish_list);
+  struct call *call = call_begin_read(request, NULL, finish_list);
   *CALL_DATA(call, struct list_call) = (struct list_call){after, params->limit};
   call_read(call, params->policy);
 }

@@ -148,7 +148,7 @@ static struct pieces pieces_of(struct call *call, struct gate_state *state, cons
   return (struct pieces){.api = call->api,
                          .exchange = call->exchange,
                          .read = *CALL_DATA(call, struct read_call),
-                         .held.view = gate_take_view(state),
+                         .held.view = gate_take_view(state, call->read.permit),
                          .start = start,
                          .next_item = next_item};
 }
@@ -358,7 +358,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
   }
   buffer_clear(&api->value);
   buffer_clear(&api->reply);
-  bool exists = gate_get(state, get->range.first, API_STEP_BYTES, &api->value, &versions);
+  bool exists = gate_get(state, call->read.permit, get->range.first, API_STEP_BYTES, &api->value, &versions);
   int status = judge_get(api, get, exists ? &versions : NULL, &api->reply);
   if (status >= 400) {
     api_write_json(api, call->exchange, status, call->request.index, exists ? KEY_HEADERS : MISSING_KEY_HEADERS,
@@ -386,7 +386,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
 }
 
 void route_kv_get(struct request *request) {
-  struct call *call = call_begin_read(request, finish_get);
+  struct call *call = call_begin_read(request, request->permit, finish_get);
   struct buffer *kept = &call->kept;
   buffer_append_bytes(kept, request->params.key);
   size_t key_end = kept->len;
@@ -457,7 +457,7 @@ static void finish_scan(struct call *call, struct gate_state *state) {
 
 void route_kv_scan(struct request *request) {
   const struct params *params = &request->params;
-  struct call *call = call_begin_read(request, finish_scan);
+  struct call *call = call_begin_read(request, request->permit, finish_scan);
   struct key_range range = key_walk_range(params->key, params->after, params->before, &call->kept);
   *CALL_DATA(call, struct read_call) = (struct read_call){
       .range = range,
@@ -568,7 +568,7 @@ static void finish_mget(struct call *call, struct gate_state *state) {
 }
 
 void route_kv_mget(struct request *request) {
-  struct call *call = call_begin_read(request, finish_mget);
+  struct call *call = call_begin_read(request, request->permit, finish_mget);
   struct buffer keys = request->body->items; /* swaps the buffers, because the keys can have many megabytes */
   request->body->items = call->kept;
   call->kept = keys;

@@ -64,7 +64,7 @@ static void finish_list(struct call *call, struct gate_state *state) {
 }
 
 void route_tokens_get(struct request *request) {
-  call_read(call_begin_read(request, finish_list), request->params.policy);
+  call_read(call_begin_read(request, NULL, finish_list), request->params.policy);
 }
 
 /* ---- GET /session ---- */

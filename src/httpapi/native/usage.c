@@ -200,7 +200,7 @@ static void finish_usage(struct call *call, struct gate_state *state) {
 }
 
 void route_usage(struct request *request) {
-  struct call *call = call_begin_read(request, finish_usage);
+  struct call *call = call_begin_read(request, request->permit, finish_usage);
   buffer_append_bytes(&call->kept, request->params.key);
   *CALL_DATA(call, size_t) = (size_t)request->params.limit;
   if (request->params.min_index == 0) call->read.need.age_ms_max = GATE_ANY_AGE_MS;

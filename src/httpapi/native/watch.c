@@ -226,7 +226,7 @@ static enum http_next end_or_wait(struct watch *watch, uint64_t until_ms, struct
 
 static enum http_next write_piece(struct watch *watch, struct buffer *out) {
   struct watcher *watcher = watch->watcher;
-  uint64_t until_ms = access_allowed_until_ms(watch->api, &watcher->pass, RIGHT_READ, watch_key(watcher));
+  uint64_t until_ms = access_valid_until_ms(watch->api, &watcher->pass);
   struct watch_walk walk;
   if (!watch->lacks_previous && watch->place.written == 0 && watch_has_gap(watcher)) {
     enum gap_verdict verdict;
@@ -296,7 +296,7 @@ static void finish_watch(struct call *call, struct gate_state *state) {
 void route_watch(struct request *request) {
   const struct params *params = &request->params;
   enum read_policy policy = params->policy;
-  struct call *call = call_begin_read(request, finish_watch);
+  struct call *call = call_begin_read(request, request->permit, finish_watch);
   struct watch_params *watch = CALL_DATA(call, struct watch_params);
   *watch = (struct watch_params){.is_prefix = (params->present & PARAM(WATCHED_PREFIX)) != 0,
                                  .is_stream = params->is_stream,

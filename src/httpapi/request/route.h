@@ -1,4 +1,4 @@
-/* The row of a route declares what the admission (dispatch.c) does with a request before the route's function runs.
+/* The row of a route declares what dispatch.c does with a request before the route's function runs.
  *
  * If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD. A row
  * with a path parameter, such as {key}, matches every path that begins with the text before the parameter.

@@ -112,11 +112,13 @@ bool watchers_are_woken(const struct httpapi *api) {
 
 /* ---- one watcher ---- */
 
-struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, struct bytes key, bool is_prefix,
-                           uint64_t after) {
+struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, const struct gate_permit *permit,
+                           struct bytes key, bool is_prefix, uint64_t after) {
+  CHECK(permit != NULL);
   struct watcher *watcher = xmalloc(sizeof *watcher);
   *watcher = (struct watcher){.api = api,
                               .exchange = exchange,
+                              .permit = permit,
                               .client = activity_hold(trace_client(exchange), HOLDER_WATCH),
                               .filter = filters_use(api->watchers->filters, key, is_prefix),
                               .deadline_ms = UINT64_MAX,
@@ -129,7 +131,7 @@ struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, 
 
 struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
                             uint64_t wait_ms) {
-  struct watcher *watcher = watch_open(call->api, call->exchange, key, is_prefix, after);
+  struct watcher *watcher = watch_open(call->api, call->exchange, call->read.permit, key, is_prefix, after);
   watcher->pass = call->read.pass;
   watch_set_deadline(watcher, wait_ms);
   return watcher;
@@ -202,7 +204,7 @@ bool watch_pass_gap(struct watcher *watcher, const struct gap_query *query, size
   if (watcher->gap == NULL)
     watcher->gap = gap_create(query != NULL ? query : &all, watcher->seen, api->watchers->catalog, &api->read_memory);
   if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) return false;
-  struct kvsm_view *view = gate_take_view(state);
+  struct kvsm_view *view = gate_take_view(state, watcher->permit);
   *verdict = gap_step(watcher->gap, view, work_bytes);
   gate_release_view(api->dkv, view);
   if (*verdict == GAP_UNDECIDED) return true;

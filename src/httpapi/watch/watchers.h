@@ -41,6 +41,7 @@ struct watcher {
   struct client_activity *client; /* held; NULL: none */
   struct filter *filter;
   struct access_pass pass;
+  const struct gate_permit *permit;
   uint64_t seen;                  /* log index up to which the watcher has passed all changes */
   size_t at;                      /* offset of the current change in the next record */
   uint64_t deadline_ms;           /* end of the wait */
@@ -49,12 +50,13 @@ struct watcher {
   struct gap *gap; /* owned; the running check of watch_pass_gap; NULL: none */
 };
 
-/* Begins to watch for changes after the index `after`, for the exchange and the token of a read. Returns owned. */
+/* Begins to watch for changes after the index `after`, for the exchange, token and permit of a read. Returns owned. */
 struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
                             uint64_t wait_ms);
-/* Like watch_begin, for one of several watchers of a response. It has no token and no deadline. */
-struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, struct bytes key, bool is_prefix,
-                           uint64_t after);
+/* Like watch_begin, for one of several watchers of a response. It has no token and no deadline.
+ * `permit` must not be NULL. */
+struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, const struct gate_permit *permit,
+                           struct bytes key, bool is_prefix, uint64_t after);
 /* Sets a function that runs when a change, or a gap in the history, ends the wait of this watcher. */
 void watch_on_change(struct watcher *watcher, void (*changed)(void *context), void *context);
 void watch_end(struct watcher *watcher);               /* takes */
