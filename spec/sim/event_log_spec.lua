@@ -154,11 +154,14 @@ describe("members_changed", function()
 end)
 
 describe("the log", function()
-  it("of a healthy cluster names only the first leader", function()
+  it("of a healthy cluster names only the first leader, and the votes for it", function()
     local c <close> = start()
     write(c, 10)
     c:run(30000)
-    for n = 1, 3 do assert.same({ "leader_known" }, logged(c, n, "event=(%S+)")) end
+    assert.same({ "leader_known" }, logged(c, c.leader, "event=(%S+)"))
+    for _, n in ipairs { c.a, c.b } do
+      assert.same({ "vote_granted", "vote_granted", "leader_known" }, logged(c, n, "event=(%S+)"))
+    end
   end)
 
   it("has no slow request from a node that is killed in the middle of a turn", function()

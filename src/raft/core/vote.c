@@ -36,6 +36,21 @@ static bool log_is_up_to_date(const struct raft *raft, const struct raft_vote *v
   return vote->last_index >= raft->last_index;
 }
 
+/* Returns whether this node competes in an early election with an equal log, and comes first in the configuration. */
+static bool has_earlier_turn(const struct raft *raft, const struct raft_message *request) {
+  const struct raft_vote *vote = &request->as.vote;
+  if (raft->early_attempts == 0 || raft->role != RAFT_PRE_CANDIDATE) return false;
+  if (vote->last_index != raft->last_index || vote->last_term != raft->last_term) return false;
+  return raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, request->from);
+}
+
+static const enum raft_vote_reason barrier_reasons[] = {
+    [RAFT_BARRIER_FAILED] = RAFT_VOTE_FAILED,
+    [RAFT_BARRIER_COPY_CHECK] = RAFT_VOTE_COPY_CHECK,
+    [RAFT_BARRIER_OTHER_DIRECTORY] = RAFT_VOTE_OTHER_DIRECTORY,
+    [RAFT_BARRIER_OLDER_COPY] = RAFT_VOTE_OLDER_COPY,
+};
+
 enum raft_vote_reason raft_judge_vote(const struct raft *raft, const struct raft_message *request,
                                       enum raft_barrier barrier) {
   const struct raft_vote *vote = &request->as.vote;
@@ -43,10 +58,7 @@ enum raft_vote_reason raft_judge_vote(const struct raft *raft, const struct raft
   CHECK(request->type == RAFT_VOTE && barrier != RAFT_BARRIER_REMOVED);
 
   /* These checks apply to all messages. */
-  if (barrier == RAFT_BARRIER_FAILED) return RAFT_VOTE_FAILED;
-  if (barrier == RAFT_BARRIER_COPY_CHECK) return RAFT_VOTE_COPY_CHECK;
-  if (barrier == RAFT_BARRIER_OTHER_DIRECTORY) return RAFT_VOTE_OTHER_DIRECTORY;
-  if (barrier == RAFT_BARRIER_OLDER_COPY) return RAFT_VOTE_OLDER_COPY;
+  if (barrier != RAFT_BARRIER_NONE) return barrier_reasons[barrier];
   if (!raft_fixed_leader_allows(raft, request)) return RAFT_VOTE_FIXED_LEADER;
   if (!raft_cluster_allows(raft, request)) return RAFT_VOTE_OTHER_CLUSTER;
   if (!raft_term_is_possible(raft, request->term)) return RAFT_VOTE_IMPOSSIBLE_TERM;
@@ -74,14 +86,9 @@ enum raft_vote_reason raft_judge_vote(const struct raft *raft, const struct raft
   /* The candidate could win, but its election would disturb another one. On a slow disk, that one is not over yet. */
   if (raft->is_storing_vote) return RAFT_VOTE_STORING_VOTE;
   /* In an early election (succession.c), turns do not keep the candidates apart if the network or the disks are slow.
-   * So a node supports one at a time, and of two with equal logs, the first in the configuration continues. */
+   * So a node supports only one at a time, which can be the node itself. */
   if (raft->now_ms < raft->favorite_until_ms && request->from != raft->favorite) return RAFT_VOTE_OTHER_FAVORITE;
-  if (raft->early_attempts > 0 && raft->role == RAFT_PRE_CANDIDATE) {
-    const struct raft_members *members = &raft->members;
-    const bool is_first = raft_position_of(members, raft->config.self) < raft_position_of(members, request->from);
-    const bool has_equal_log = vote->last_index == raft->last_index && vote->last_term == raft->last_term;
-    if (is_first && has_equal_log) return RAFT_VOTE_OWN_TURN;
-  }
+  if (has_earlier_turn(raft, request)) return RAFT_VOTE_OWN_TURN;
   return RAFT_VOTE_GRANTED;
 }
 
