@@ -24,7 +24,7 @@ local function evaluate(...)
 end
 
 describe("the console with a URL", function()
-  it("works at the leader and at a follower of a cluster with TLS and tokens", function()
+  it("works at the leader and at a follower of a cluster with TLS and tokens #long", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
     local own <const> = {}

@@ -138,7 +138,7 @@ describe("a rolling restart", function()
     for _, request in ipairs(silent.requests) do assert.not_equal("attach", request["do"]) end
   end)
 
-  it("needs --rw if the console runs the script from a file instead of the built-in copy", function()
+  it("needs --rw if the console runs the script from a file instead of the built-in copy #long", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 1, data = home.path }
     local start_ms <const> = task.now_ms()

@@ -59,7 +59,7 @@ describe("kvctl health", function()
     assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
   end)
 
-  it("names an endpoint whose node is not a member, but not another name of a member", function()
+  it("names an endpoint whose node is not a member, but not another name of a member #long", function()
     local member <close> = assert(server.start { listen = "127.0.0.1:0" })
     local stranger <close> = kvctl.node_without_leader()
     local proxy <close> = kvctl.proxy(member:port())

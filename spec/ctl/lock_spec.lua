@@ -77,7 +77,7 @@ describe("kvctl lock", function()
     assert.same({ 1, "", "kvctl: taken: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
   end)
 
-  it("ends the command of a killed holder, and runs the next command when the lease has ended", function()
+  it("ends the command of a killed holder, and runs the next command when the lease has ended #long", function()
     local holder <const> = spawn(address, "--ttl", "1m", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
     local next_one <const> = spawn(address, "b", "--", "echo", "mine")

@@ -30,7 +30,7 @@ describe("kvctl", function()
     return result.stdout
   end
 
-  it("prints with --at what it printed at this index, and fails outside of the history", function()
+  it("prints with --at what it printed at this index, and fails outside of the history #long", function()
     local index <const> = c:mput({ ["p/a"] = "1", ['p/b/"'] = "\xff", ["p/b/d"] = "", q = "2" }).index
     local printed <const> = {}
     for _, line in ipairs { "get p/a", "get p/a -o json", "get p/new --default 0", "get --prefix p/", "ls",

@@ -230,7 +230,7 @@ describe("nodes that talk past their relays", function()
     expect_with("undecided", "past the relays", "/knock", "n2", function() error "an assertion" end)
   end)
 
-  it("include a follower that connects to the leader only to forward a write", function()
+  it("include a follower that connects to the leader only to forward a write #long", function()
     local world
     local function put() -- blocks, so that n2 has connected before the world looks
       assert(os.execute(("curl -s -d %d http://%s/open >/dev/null"):format(world.nodes.n1.port, world.addresses.n2)))
@@ -318,7 +318,7 @@ describe("a message whose sender has closed its socket", function()
     end
   end
 
-  it("excuses a failure if its link may have been healthy", function()
+  it("excuses a failure if its link may have been healthy #long", function()
     expect("undecided", "whose links may have been healthy (1)", mock.describe {},
       forget_during(function(c) c.net:isolate(c:node(1)) end), { nodes = 3, at_once = true })
   end)
@@ -330,7 +330,7 @@ describe("a message whose sender has closed its socket", function()
     end), { nodes = 3, at_once = true })
   end)
 
-  it("excuses nothing if all links to its receiver are cut", function()
+  it("excuses nothing if all links to its receiver are cut #long", function()
     expect("fail", "an assertion", mock.describe {}, forget_during(function(c) c.net:isolate(c:node(2)) end),
       { nodes = 3, at_once = true })
   end)

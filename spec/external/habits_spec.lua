@@ -10,11 +10,11 @@ describe("the milestones, on a small Raft,", function()
     assert.is_nil(judge.offence_of("tells_address in m3_log_repair", "unfinished ones"))
   end)
 
-  it("name the rule of the majority if a leader acknowledges before the commit", function()
+  it("name the rule of the majority if a leader acknowledges before the commit #long", function()
     assert.is_nil(judge.offence_of "acks_early with plain")
   end)
 
-  it("name the rule of ReadIndex if a follower answers from its own state", function()
+  it("name the rule of ReadIndex if a follower answers from its own state #long", function()
     assert.is_nil(judge.offence_of "follower_reads_locally with plain")
   end)
 end)

@@ -77,7 +77,7 @@ describe("a power cut of another server", function()
     assert.is_nil(result.caveats)
   end)
 
-  it_watched("takes nothing from a node that has not been ready yet, even after a restart", function()
+  it_watched("takes nothing from a node that has not been ready yet, even after a restart #long", function()
     local server <const>, seen <const> = after_script(LOGS_STARTS, { ready = function() return false end }), {}
     expect("undecided", "it was never ready before", server, function(c)
       for i = 1, 2 do
@@ -198,7 +198,7 @@ for _ in range(17): os.mkdir("%s"); os.chdir("%s")' && sync . && rm -r d* && tou
 end)
 
 describe("a slow disk of another server", function()
-  it_watched("holds a write until it is restored, also after a restart", function()
+  it_watched("holds a write until it is restored, also after a restart #long", function()
     expect("pass", nil, ways.describe "fsync", function(c)
       local node <const>, disks <const> = c:node(1), c.world.disks
       node.disk:slow "60s"
@@ -230,7 +230,7 @@ describe("a slow disk of another server", function()
     end)
   end)
 
-  it_watched("does not make a node that syncs at its stop miss its time limit", function()
+  it_watched("does not make a node that syncs at its stop miss its time limit #long", function()
     expect("pass", nil, ways.describe "fsync", function(c)
       c:node(1).disk:slow "60s"
       c:node(1):stop()
@@ -252,7 +252,7 @@ describe("a slow disk of another server", function()
 end)
 
 describe("kvserver as another server", function()
-  it_watched("keeps its acknowledged writes in power cuts that it does not simulate itself", function()
+  it_watched("keeps its acknowledged writes in power cuts that it does not simulate itself #long", function()
     local reports <close> = directory.new()
     local ended <const> = process.run {
       args = {

@@ -54,7 +54,7 @@ describe("a slow reader", function()
 end)
 
 describe("a write whose response loses its view before its first byte", function()
-  it("gets the error after which clients do not repeat it", function()
+  it("gets the error after which clients do not repeat it #long", function()
     local c <close> = etcd.cluster { byte_ns = 0, output_bytes_max = 4096, options = { max_value_bytes = #LARGE } }
     for i = 1, 17 do assert.equal(200, c:ask(("PUT /kv/x%d?raw"):format(i), LARGE).status) end
     c:put("unread", ("u"):rep(MIB))

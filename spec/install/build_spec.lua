@@ -57,7 +57,7 @@ describe("make deps", function()
     assert.same({ 0, "", "" }, { result.code, result.stdout, dir:read "apt" })
   end)
 
-  it("installs only what is missing, from the first package that apt offers after its update", function()
+  it("installs only what is missing, from the first package that apt offers after its update #long", function()
     local dir <close> = project()
     for _, offered in ipairs { "libllhttp-dev node-llhttp", "node-llhttp" } do
       imitate_apt(dir, 0, offered)
@@ -66,14 +66,14 @@ describe("make deps", function()
     end
   end)
 
-  it("says so if apt offers none of the packages", function()
+  it("says so if apt offers none of the packages #long", function()
     local dir <close> = project()
     imitate_apt(dir, 0, "")
     assert.matches("apt offers neither libllhttp-dev nor node-llhttp", make_without_llhttp(dir).stderr, 1, true)
     assert.not_matches("install", dir:read "apt")
   end)
 
-  it("prints a command without root, which leaves the choice to apt if it has no package lists yet", function()
+  it("prints a command without root, which leaves the choice to apt if it has no package lists yet #long", function()
     local dir <close> = project()
     imitate_apt(dir, 1000, "node-llhttp")
     local result <const> = make_without_llhttp(dir)
@@ -107,7 +107,7 @@ describe("on a system that cannot build the program, make", function()
     for command in CONTAINER:gmatch "\n  ([^\n]+)" do assert.matches("\n" .. command .. "\n", manual, 1, true) end
   end)
 
-  it("stops at once on macOS, but still shows its help", function()
+  it("stops at once on macOS, but still shows its help #long", function()
     local dir <close> = project()
     imitate(dir, { uname = "echo Darwin" })
     for _, goal in ipairs { "V=", "run", "deps" } do
@@ -138,7 +138,7 @@ describe("on a system that cannot build the program, make", function()
     assert_way_forward(make(dir), "lua-luv-dev is installed, but has no library for Lua 5.4")
   end)
 
-  it("names what is missing on Fedora, without a command for apt", function()
+  it("names what is missing on Fedora, without a command for apt #long", function()
     local dir <close> = project()
     hide(dir, "*libedit*")
     dir:write("without_apt", 'command() { [ "$2" != apt-get ] && builtin command "$@"; }\n')
@@ -147,7 +147,7 @@ describe("on a system that cannot build the program, make", function()
 end)
 
 describe("make", function()
-  it("takes luv from its module, as Fedora has it, or from variables", function()
+  it("takes luv from its module, as Fedora has it, or from variables #long", function()
     local dir <close> = project()
     for _, name in ipairs { "fedora", "fedora/luv" } do assert(files.make_directory(dir.path .. "/" .. name)) end
     dir:write("fedora/luv/luv.h", "int luaopen_luv(void *state);\n")
@@ -204,7 +204,7 @@ describe("make", function()
     assert.not_matches("whole-archive", dir:read "build/link.stamp", 1, true)
   end)
 
-  it("writes compile_commands.json with commands that compile", function()
+  it("writes compile_commands.json with commands that compile #long", function()
     local dir <close> = project()
     dir:write("src/name.c", '#include <lua.h>\n_Static_assert(sizeof NAME == 5, "four characters");\n')
     assert.equal(0, make(dir, "compile_commands.json", [[CPPFLAGS=-DNAME='"a b\n"']]).code)

@@ -123,7 +123,8 @@ describe("a full disk", function()
     assert(file:write(0, VALUE:rep(4)))
   end)
 
-  it("makes a leader transfer its leadership, and does not stop the cluster if the other disks have space", function()
+  it("makes a leader transfer its leadership, and does not stop the cluster if the other disks have space #long",
+    function()
     local home <close> = directory.new()
     local _ <close> = mount(home.path .. "/n1", "3m")
     local _ <close> = mount(home.path .. "/n2", "40m")

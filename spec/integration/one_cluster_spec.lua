@@ -87,7 +87,7 @@ describe("a node", function()
     assert.matches('"starts":0', dir:read "empty/FORMAT", 1, true) -- so it listens before it serves again
   end)
 
-  it("waits for the data if it has lost its directory, and a member lists it", function()
+  it("waits for the data if it has lost its directory, and a member lists it #long", function()
     local first <const> = start_first()
     start("n2", 2, "n2", "--join", at(1))
     first:kill "sigkill"

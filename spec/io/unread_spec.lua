@@ -83,7 +83,7 @@ describe("clients that do not read", function()
     end)
   end
 
-  it("are disconnected after the request timeout, until their memory has room again", function()
+  it("are disconnected after the request timeout, until their memory has room again #long", function()
     local node <close> = start()
     local _ <close> = stall(node, 200, http.request "GET /kv/large")
     pass(node, 3 * TIMEOUT_MS)

@@ -146,7 +146,7 @@ local SOLUTIONS <const> = {
 describe("the lesson", function()
   for number, name in ipairs(laboratory.lessons) do
     if number > 1 then
-      it(name .. " can be solved, and its saved run passes", function()
+      it(name .. " can be solved, and its saved run passes #long", function()
         for seed = 1, effort.choose(1, 5) do
           local reader <close> = open(name, seed)
           SOLUTIONS[name](reader)

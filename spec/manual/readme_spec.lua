@@ -95,7 +95,7 @@ describe("README.md", function()
     assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
   end)
 
-  it("shows the actual output of its scenario, and the actual finding of --test", function()
+  it("shows the actual output of its scenario, and the actual finding of --test #long", function()
     assert.equal(2, page:check_transcripts { only = "^build/kvserver " })
   end)
 
@@ -138,7 +138,7 @@ describe("README.md", function()
     assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")
   end)
 
-  it("shows the actual output of busted", function()
+  it("shows the actual output of busted #long", function()
     local dir <close> = directory.new()
     for _, name in ipairs { ".busted", "spec" } do
       assert(uv.fs_symlink(uv.fs_realpath(name), dir.path .. "/" .. name))

@@ -169,7 +169,7 @@ describe("c:invariant", function()
     end
   end)
 
-  it("reads more keys than one page has, and shows 20 of them, with those of the write", function()
+  it("reads more keys than one page has, and shows 20 of them, with those of the write #long", function()
     local result <const> = expect("fail", 'k/00019 = "1", k/10400 = "2", and 10480 more', function(c)
       for first = 1, 10500, 500 do
         local keys <const> = {}
@@ -244,7 +244,7 @@ describe("c:invariant", function()
     end)
   end)
 
-  it("sees the states that are committed while c:stop stops the nodes", function()
+  it("sees the states that are committed while c:stop stops the nodes #long", function()
     for delay_ms = 0, 9 do
       local seen, sum = nil, 0
       expect("pass", nil, function(c)
@@ -337,7 +337,7 @@ describe("c:invariant", function()
     end,
     ["no link works"] = function(c) c.net:partition { { c:node(1) }, { c:node(2) }, { c:node(3) } } end,
   } do
-    it("is undecided if " .. name .. " at the end", function()
+    it("is undecided if " .. name .. " at the end #long", function()
       expect("undecided", "may be unchecked: the cluster had no leader at the end", function(c)
         open_bank(c)
         transfer(c)
@@ -375,7 +375,7 @@ describe("c:invariant", function()
     expect("fail", 'put n = "9" (was "1")', scenario "9", options)
   end)
 
-  it("is undecided if a member that is down may have the missing changes", function()
+  it("is undecided if a member that is down may have the missing changes #long", function()
     expect("undecided", "may be unchecked: no running member", function(c)
       note_states(c)
       c:others(c:wait_leader())[1]:kill()
@@ -407,7 +407,8 @@ describe("c:invariant", function()
     assert.error_matches(function() c:invariant("late", "", next) end, "c:invariant: the cluster has ended")
   end)
 
-  it("fails only the test of busted that has the violation, and ends with the block that has declared it", function()
+  it("fails only the test of busted that has the violation, and ends with the block that has declared it #long",
+    function()
     local dir <close> = directory.new()
     dir:write("my_spec.lua", [[
       local kv = require "kvserver.scenario"

@@ -553,7 +553,7 @@ describe("the faults of the user's code", function()
     end
   end
 
-  it("repeat with their seed", function()
+  it("repeat with their seed #long", function()
     local scenario <const> = busy { workers = OFTEN, requests = OFTEN }
     local first <const>, second <const> = passes(scenario), passes(scenario)
     assert.same({ first.digest, output_of(first) }, { second.digest, output_of(second) })

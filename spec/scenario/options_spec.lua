@@ -1,4 +1,5 @@
 -- Tests that the options of nodes take effect in a scenario, and that a simulated node has HTTP and a log.
+local effort = require "spec.support.effort"
 local execution = require "kvserver.scenario.run.execution"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
@@ -131,7 +132,8 @@ describe("one seed in the world sim", function()
 
   for name, config in pairs { ["default options"] = {}, ["tokens and forwarding"] = { tokens = true,
     forward_writes = true } } do
-    it("gives the same digest, trace, recording and log twice, with " .. name, function()
+    it("gives the same digest, trace, recording and log twice, with " .. name .. effort.long_if(config.tokens),
+      function()
       local first <const>, second <const>, other <const> = record(config, 1), record(config, 1), record(config, 2)
       for at, what in ipairs { "digest", "trace", "recording", "log" } do
         assert.is_true(first[at] == second[at], what)

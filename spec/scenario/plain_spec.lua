@@ -38,7 +38,7 @@ local function busted(source, strict)
 end
 
 describe("a verdict", function()
-  it("is the same with --script and under busted, where KVSERVER_STRICT fails an undecided scenario", function()
+  it("is the same with --script and under busted, where KVSERVER_STRICT fails an undecided scenario #long", function()
     local lines <const> = { 'local kv = require "kvserver.scenario"' }
     for i, case in ipairs(VERDICTS) do
       lines[i + 1] = ('kv.scenario("s%d.", { nodes = 1 }, function(c) %s end)'):format(i, case[2])

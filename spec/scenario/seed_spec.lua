@@ -49,7 +49,7 @@ describe("a seed", function()
     assert.not_matches("in 2000", run(code, "--world=inproc").stdout)
   end)
 
-  it("reaches kv.cluster, in a script and in a scenario", function()
+  it("reaches kv.cluster, in a script and in a scenario #long", function()
     local script <const> = HEAD .. 'local c <close> = kv.cluster { nodes = 1 } print("is " .. kv.seed())\n'
     assert.equal("is 7\n", run(script, "--seed", "7").stdout)
     local done <const> = run(script .. "assert(kv.seed() < 3)", "--seeds=2..9")
@@ -101,7 +101,7 @@ describe("the command after `run again`", function()
 end)
 
 describe("a strict run, which is the default,", function()
-  it("makes the exit code 3 if something is undecided and nothing has failed", function()
+  it("makes the exit code 3 if something is undecided and nothing has failed #long", function()
     local dir <close> = directory.new()
     local undecided <const> = HEAD .. 'kv.scenario("s", { nodes = 1 }, function(c) c:load() end)\n'
     dir:write("s.lua", undecided)

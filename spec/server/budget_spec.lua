@@ -77,7 +77,7 @@ describe("the limit for the data", function()
 end)
 
 describe("the history of a node with little memory", function()
-  it("gives way to the data, and returns after a deletion", function()
+  it("gives way to the data, and returns after a deletion #long", function()
     local node <close> = start { max_memory_bytes = 64 * MIB }
     node:overwrite(20e6)
     local roomy <const> = node:metric "watch_history_bytes"
@@ -213,7 +213,7 @@ describe("the connections of a node with 64 MiB", function()
   local WATCH <const> = "GET /watch?key=k&wait=1m"
   local IN_HTTP2 <const> = frames.HELLO .. frames.head(1, WATCH, { ":authority", "localhost" })
 
-  it("are admitted by what they cost, and take it from the history", function()
+  it("are admitted by what they cost, and take it from the history #long", function()
     local node <close> = start { max_memory_bytes = 64 * MIB }
     node:overwrite(16e6)
     local sockets <const> = crowd(node, 1800, IN_HTTP2)

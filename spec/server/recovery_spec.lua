@@ -95,7 +95,7 @@ describe("a cluster", function()
       for i in 2 3; do node $i kvdata-n$i --join 127.0.0.1:7001; done]], { "n1", "n2", "n3" })
   end)
 
-  it("recovers if only a backup is left", function()
+  it("recovers if only a backup is left #long", function()
     recover("build/kvctl backup kv.backup --endpoints 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n"
       .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", "build/kvserver --inspect kv.backup; restore kv.backup", { "n1" })
   end)

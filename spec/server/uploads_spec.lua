@@ -55,7 +55,7 @@ describe("a crowd of uploads", function()
 
   after_each(function() c:__close() end)
 
-  it("is refused as far as it exceeds the memory, until the others have ended", function()
+  it("is refused as far as it exceeds the memory, until the others have ended #long", function()
     start(64 * MIB, 10)
     local waiting <const> = begin_uploads(400)
     assert.is_true(#waiting > 50 and #waiting * SOCKET_BYTES < 32 * MIB, #waiting)

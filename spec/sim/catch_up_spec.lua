@@ -184,7 +184,7 @@ describe("a member with a network delay of 40 ms", function()
     assert.equal(1, world:stats().snapshots.installed)
   end)
 
-  it("catches up when the leader changes during the snapshot transfer", function()
+  it("catches up when the leader changes during the snapshot transfer #long", function()
     local world <close>, leader, far = busy_world(2)
     local third <const> = 6 - leader - far
     run(world, 150)

@@ -79,7 +79,7 @@ local function replay(world, node)
 end
 
 describe("writes in a simulated cluster with faults", function()
-  it("have the same results as a replay of the log, and later writes have higher indices", function()
+  it("have the same results as a replay of the log, and later writes have higher indices #long", function()
     math.randomseed(1)
     local world <close> = sim.world { nodes = 3, seed = random.int(1 << 30), snapshot_threshold = 1 << 30 }
     local clients <const>, answers <const>, kinds <const> = {}, {}, {}

@@ -185,7 +185,7 @@ describe("a connection between wired nodes", function()
     assert.is_true(replicate(c) < LANE_TIMEOUT_MS + 500)
   end)
 
-  it("delivers a write that exceeds its buffers, also to a node that pauses", function()
+  it("delivers a write that exceeds its buffers, also to a node that pauses #long", function()
     local c <close> = start()
     c.world:use_production_sizes()
     c.world:pause(c.follower)

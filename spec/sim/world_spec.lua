@@ -165,7 +165,7 @@ describe("a simulated world", function()
     assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
   end)
 
-  it("stops a node that runs on an older copy of its disk", function()
+  it("stops a node that runs on an older copy of its disk #long", function()
     local recognized = 0
     for seed = 1, 20 do
       local world <close> = sim.world { nodes = 3, seed = seed }
@@ -527,7 +527,7 @@ local function run_program(seed)
 end
 
 describe("a simulated world with a seed", function()
-  it("has the same digest and trace in every process", function()
+  it("has the same digest and trace in every process #long", function()
     for _, seed in ipairs(effort.choose({ 1 }, { 1, 2, 77 })) do
       local first, second = run_program(seed), run_program(seed)
       assert.is_true(#first > 10000)

@@ -18,7 +18,7 @@ local function test(script, ...)
 end
 
 describe("a pause", function()
-  it("is no failure of a program that sees on its clock that its lease is over", function()
+  it("is no failure of a program that sees on its clock that its lease is over #long", function()
     local done <const> = test(TAKE .. "[ $age -ge 1000 ]", "--fault", "pause:1:GET")
     assert.equal(0, done.code, done.stdout)
   end)

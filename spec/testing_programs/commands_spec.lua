@@ -86,7 +86,7 @@ describe("a run of kvserver --test", function()
   describe("with a restart time", function()
     local MARK <const> = [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/seen?raw&ttl=%s"]]
 
-    it("restarts before a lease expires, and repeats the option", function()
+    it("restarts before a lease expires, and repeats the option #long", function()
       local output <const> = run(1, "kill_program:1", { "--restart-after", "0s" }, MARK:format "1m")
       has(output, "it was restarted after 0s; then retry exited with 22")
       has(output, "--retry --restart-after 0s --")
@@ -193,7 +193,7 @@ describe("a run of kvserver --test", function()
     assert.same({ "r" }, dir:names())
   end)
 
-  it("lets the check judge the exit code and the output, on a cluster that has recovered", function()
+  it("lets the check judge the exit code and the output, on a cluster that has recovered #long", function()
     run(0, "kill_after_commit:1", { "--check", [[test $KVSERVER_EXIT = 7 && grep -q sorry $KVSERVER_OUTPUT &&
       for node in $(echo $KVSERVER_ENDPOINTS | tr , ' '); do curl -sf "$node/kv/k?read=stale" || exit; done]] },
       PUT .. " || { echo sorry; exit 7; }")
@@ -209,12 +209,12 @@ describe("a run of kvserver --test", function()
     run(0, "slow=30s:1:PUT", { "--check", "curl -sf $KVSERVER_URL/kv/k" }, "bash app.sh")
   end)
 
-  it("accepts only the exit codes of --allow-exit, also with a check", function()
+  it("accepts only the exit codes of --allow-exit, also with a check #long", function()
     run(0, "lose_response:1", { "--allow-exit", "6", "--allow-exit", "7" }, PUT .. " || exit 7")
     has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")
   end)
 
-  it("points out an honest error in the run without faults", function()
+  it("points out an honest error in the run without faults #long", function()
     local done <const> = process.run {
       args = { process.self(), "--test", "--allow-exit", "1", "--", "false" }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
     }
@@ -233,7 +233,7 @@ describe("a run of kvserver --test", function()
     has(run(1, "none", { "--check", "false" }, SEGV), "FAIL: your program exited with 139")
   end)
 
-  it("retries after an error under a fault, when the leases of the first attempt have ended", function()
+  it("retries after an error under a fault, when the leases of the first attempt have ended #long", function()
     local lock <const> = "curl -sf -X PUT \"$KVSERVER_URL/kv/k?raw&ttl=$TTL\" -H 'If-None-Match: *' -d v || exit 7"
     run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 0" }, "TTL=20s; " .. lock)
     has(run(1, "lose_response:1", { "--retry", "--allow-exit", "7" }, (lock:gsub("&ttl=$TTL", ""))),
@@ -241,7 +241,7 @@ describe("a run of kvserver --test", function()
     has(run(1, "none", { "--retry" }, "test -e ran || { touch ran; exit 7; }"), "FAIL: your program exited with 7")
   end)
 
-  it("gives faults to a daemon, and fails at once if the daemon fails", function()
+  it("gives faults to a daemon, and fails at once if the daemon fails #long", function()
     local options <const> = { "--no-same-data", "--daemon", "true", "--daemon", PUT .. " || exit 7" }
     has(run(1, "lose_response:1", options, "sleep 1000"),
       "FAIL: daemon: " .. LOST .. "; then daemon exited with 7")
@@ -259,7 +259,7 @@ describe("a run of kvserver --test", function()
     assert.is_false(is_alive(tonumber(dir:read "pid")))
   end)
 
-  it("repeats its options after `run again:`", function()
+  it("repeats its options after `run again:` #long", function()
     local options <const> = { "--retry", "--allow-exit", "3", "--check", "false", "--daemon", "true", "--setup", ": a" }
     has(run(1, "none", options, ":"),
       "run again: kvserver --test --fault none --setup ': a' --daemon true --check false --allow-exit 3 --retry -- sh")
