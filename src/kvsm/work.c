@@ -62,15 +62,18 @@ static uint64_t range_work(const struct kvsm_state *state, const struct effect *
 static uint64_t effects_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
                              uint64_t max) {
   struct effects effects;
-  uint64_t work = 0;
+  struct effect effect;
+  uint64_t work = 0; /* besides the unit for each item */
   effects_begin(&effects, command);
-  for (struct effect effect; work + effects.items_passed < max && effects_next(&effects, &effect);) {
+  while (work + effects.known_items < max) {
+    const uint64_t rest = max - work - effects.known_items;
+    if (!effects_next(&effects, &effect)) break;
     if (effect.scope == SCOPE_KEY)
       work += key_work(state, &effect);
     else
-      work += (effect.kind == EFFECT_READ ? ahead : 0) + range_work(state, &effect, max - work);
+      work += (effect.kind == EFFECT_READ ? ahead : 0) + range_work(state, &effect, rest);
   }
-  return work + effects.items_passed;
+  return work + effects.known_items;
 }
 
 /* The leader plans the work of OP_TIME with kvsm_plan_endings, and that of OP_FORGET with kvsm_plan_forgetting. */

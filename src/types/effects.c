@@ -41,8 +41,10 @@ static enum effects_format format_of(enum op_type op) {
 void effects_begin(struct effects *effects, const struct command *command) {
   const enum effects_format format = format_of(command->op);
   const bool is_in_value = format == EFFECTS_CONSUL || format == EFFECTS_ETCD;
-  *effects =
-      (struct effects){.command = command, .format = format, .rest = is_in_value ? command->value : command->items};
+  *effects = (struct effects){.command = command,
+                              .format = format,
+                              .known_items = command->items_count,
+                              .rest = is_in_value ? command->value : command->items};
 }
 
 /* ---- the native API ---- */
@@ -73,9 +75,7 @@ static bool next_of_batch(struct effects *effects, struct effect *out) {
   const enum op_type op = effects->command->op;
   out->kind = op == OP_BATCH_DELETE ? EFFECT_DELETE : EFFECT_PUT;
   if (op == OP_BATCH_PUT_LEASED) out->lease = command_item_lease(op, effects->rest);
-  if (!command_next_item(op, &effects->rest, &out->range.first, &out->value)) return false;
-  effects->items_passed++;
-  return true;
+  return command_next_item(op, &effects->rest, &out->range.first, &out->value);
 }
 
 static bool next_of_txn(struct effects *effects, struct effect *out) {
@@ -83,7 +83,6 @@ static bool next_of_txn(struct effects *effects, struct effect *out) {
       [TXN_PUT] = EFFECT_PUT, [TXN_DELETE] = EFFECT_DELETE, [TXN_GET] = EFFECT_READ, [TXN_ADD] = EFFECT_PUT};
   struct txn_item *item = &effects->item.txn;
   if (!txn_next_item(&effects->rest, item)) return false;
-  effects->items_passed++;
   out->range.first = item->key;
   if (item->part == TXN_IF) {
     out->kind = EFFECT_COMPARE;
@@ -102,7 +101,7 @@ static bool next_of_txn(struct effects *effects, struct effect *out) {
 static bool next_of_consul(struct effects *effects, struct effect *out) {
   struct consul_op op;
   if (!consul_next_op(&effects->rest, &op)) return false;
-  effects->items_passed++;
+  effects->known_items++;
   out->range.first = op.key;
   if (consul_verb_takes_prefix(op.verb)) out->scope = SCOPE_PREFIX;
   if (!consul_verb_writes(op.verb)) {
@@ -128,7 +127,7 @@ static bool next_of_etcd(struct effects *effects, struct effect *out) {
   do {
     const bool is_skipped = bytes - effects->rest.len < effects->path.at;
     if (!etcd_next_item(&effects->rest, item)) return false;
-    effects->items_passed++;
+    effects->known_items++;
     out->is_chosen = !is_skipped && etcd_path_pass(&effects->path, item, bytes - effects->rest.len);
   } while (item->kind >= ETCD_READ);
   out->range = etcd_item_range(item);

@@ -55,7 +55,9 @@ struct effects {
   const struct command *command;
   enum effects_format { EFFECTS_NONE, EFFECTS_SINGLE, EFFECTS_BATCH, EFFECTS_TXN, EFFECTS_CONSUL, EFFECTS_ETCD } format;
   struct bytes rest;
-  uint64_t items_passed; /* of a batch or a transaction, including the items that name no key */
+  /* The items of a batch or a transaction, including those that name no key. A native command states their number; the
+   * others are counted as they are passed. */
+  uint64_t known_items;
   struct etcd_path path; /* a native transaction is like a list */
   union {
     struct txn_item txn;
