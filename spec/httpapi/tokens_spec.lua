@@ -476,6 +476,16 @@ describe("an access token", function()
     assert.matches('has no right to write "b"', other:txn { ["then"] = { { add = "b" } } }.err_msg)
   end)
 
+  it("lists the keys of a shared lease up to the page with a key that it may not read", function()
+    local owner <close> = connect(console:create_token({ id = "a", grants = { k = "rw" } }).secret)
+    local other <close> = connect(console:create_token({ id = "b", grants = { k = "w", k1 = "r" } }).secret)
+    local lease <const> = owner:grant_lease(60000).lease
+    assert(owner:mput { { key = "k1", value = "1", lease = lease }, { key = "k2", value = "1", lease = lease } }.ok)
+    local page <const> = other:lease(lease, { limit = 1 })
+    assert.same({ { "k1" }, "k1" }, { page.keys, page.next })
+    assert.equal("forbidden", other:lease(lease, { after = page.next }).err_code)
+  end)
+
   it("can use the leases that it was granted; a token that may write only other keys cannot", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
     local grants <const> = { a1 = "rw", a2 = "rw", a3 = "rw" }

@@ -102,6 +102,13 @@ describe("with --tokens, etcd's API", function()
     assert.same({ "app/a" }, c:call("lease/timetolive", { ID = id, keys = true }, app).keys)
   end)
 
+  it("needs the right to use a lease only in the branch that runs", function()
+    local foreign <const> = c:call("lease/grant", { TTL = 60 }, token("other", '"grants":{"b":"rw"}')).ID
+    local attach <const> = { request_put = { key = "app/a", lease = foreign } }
+    assert.is_true(c:call("kv/txn", { failure = { attach } }, app).succeeded)
+    assert.equal(DENIED, c:try("kv/txn", { success = { attach } }, app))
+  end)
+
   it("ends a watch when its token is removed or expires", function()
     local removed <const> = c:watch(prefix "app/", app)
     local valid_until_ms <const> = c.world:now() + 1999
