@@ -2,6 +2,7 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
+local process = require "kvserver.process"
 local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
 
@@ -35,6 +36,21 @@ describe("require", function()
   it("finds the modules beside a scenario that another file runs with dofile", function()
     local dir <close> = project()
     assert.matches("1 passed", child.run_script(("dofile %q"):format(dir.path .. "/a?;b/main.lua")).stdout)
+  end)
+
+  it("finds the modules beside a script whose path begins like those of the embedded modules", function()
+    local dir <close> = directory.new()
+    for _, folder in ipairs { "lua", "lua/admin", "lua/kvserver" } do
+      assert(files.make_directory(dir.path .. "/" .. folder))
+      dir:write(folder .. "/helper.lua", 'return "the helper"')
+      dir:write(folder .. "/main.lua", 'print((require "helper"))')
+    end
+    for _, path in ipairs { "lua/admin/main.lua", "lua/kvserver/main.lua" } do
+      local result <const> = process.run {
+        args = { process.self(), path }, cwd = dir.path, env = { KVSERVER_LUA = false },
+      }
+      assert.same({ "the helper\n", "" }, { result.stdout, result.stderr })
+    end
   end)
 
   it("names the folder of the script if a module is missing, and loads a module again for a new run", function()

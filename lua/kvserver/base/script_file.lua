@@ -104,9 +104,10 @@ local function is_required_by_program()
     local frame <const> = debug.getinfo(level, "S")
     if not frame then return false end
     if frame.what ~= "C" then
-      if mistake.is_own(frame.source) then return true end
-      local name <const> = frame.source:match "^@lua/(.*)%.lua$" -- an embedded library
-      return name ~= nil and type(package.searchers[EMBEDDED_SEARCHER]((name:gsub("/", ".")))) == "function"
+      local path <const> = frame.source:match "^@lua/(.*)%.lua$" -- a file of the user can have such a path, too
+      if not path then return false end
+      local name <const> = path:gsub("^kvserver/lab/", "kvserver/"):gsub("/", ".")
+      return type(package.searchers[EMBEDDED_SEARCHER](name)) == "function"
     end
   end
 end
