@@ -476,6 +476,33 @@ describe("an access token", function()
     assert.matches('has no right to write "b"', other:txn { ["then"] = { { add = "b" } } }.err_msg)
   end)
 
+  it("needs the right for each key of a request, not only for the first one", function()
+    local header <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { a = "rw" } }).secret }
+    for _, request in ipairs {
+      { "POST /kv/mget", '{"keys":["a","KEY"]}' }, { "POST /kv/mdelete", '{"keys":["a","KEY"]}' },
+      { "POST /kv/mput", '{"entries":[{"key":"a","value":"1"},{"key":"KEY","value":"1"}]}' },
+      { "POST /txn", '{"then":[{"get":"a"},{"get":"KEY"}]}' },
+      { "POST /txn", '{"if":[{"key":"a","exists":true},{"key":"KEY","exists":true}],"then":[]}' },
+      { "PUT /v1/txn", '[{"KV":{"Verb":"get-tree","Key":"a"}},{"KV":{"Verb":"get-tree","Key":"KEY"}}]' },
+    } do
+      local function status(key) return node:ask(request[1], (request[2]:gsub("KEY", key)), header).status end
+      assert.same({ 200, FORBIDDEN }, { status "a2", status "b" }, request[2])
+    end
+  end)
+
+  it("is refused at once if an asynchronous write names a lease that it may not use", function()
+    local secret <const> = console:create_token({ id = "a", grants = { a = "rw" } }).secret
+    local owner <close>, header <const> = connect(secret), { "X-Token: " .. secret }
+    local own <const>, foreign <const> = owner:grant_lease(60000).lease, console:grant_lease(60000).lease
+    for line, body in pairs {
+      ["PUT /kv/a"] = '{"value":"1","lease":%d}',
+      ["POST /kv/mput"] = '{"entries":[{"key":"a","value":"1","lease":%d}]}',
+    } do
+      local function status(lease) return node:ask(line .. "?mode=async", body:format(lease), header).status end
+      assert.same({ 202, FORBIDDEN }, { status(own), status(foreign) }, line)
+    end
+  end)
+
   it("lists the keys of a shared lease up to the page with a key that it may not read", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { k = "rw" } }).secret)
     local other <close> = connect(console:create_token({ id = "b", grants = { k = "w", k1 = "r" } }).secret)
@@ -576,16 +603,24 @@ describe("an access token", function()
     assert.equal(NO_TOKEN, connection:receive().status)
   end)
 
-  it("that is removed while a large body is decoded cannot change the members", function()
+  -- Sends a request with an admin token, and removes the token while the node decodes the body. Returns the status.
+  local function status_after_removal(line)
     local header <const> = { "X-Token: " .. console:create_token({ id = "a", admin = true }).secret }
-    local request <const> = http.request("DELETE /cluster/members/n9", ('{"read":[%s0]}'):format(("0,"):rep(3000000)),
-      header)
+    local request <const> = http.request(line, ('{"read":[%s0]}'):format(("0,"):rep(3000000)), header)
     local connection <close> = node:connect()
     connection:send(request:sub(1, -2))
     for _ = 1, 1000 do task.yield() end -- gives the node enough turns to read the body
     connection:send(request:sub(-1))
     assert(console:remove_token("a").ok)
-    assert.equal(NO_TOKEN, connection:receive().status)
+    return connection:receive().status
+  end
+
+  it("that is removed while a large body is decoded cannot change the members", function()
+    assert.equal(NO_TOKEN, status_after_removal "DELETE /cluster/members/n9")
+  end)
+
+  it("that is removed while a large body is decoded gets no snapshot #long", function()
+    assert.equal(NO_TOKEN, status_after_removal "POST /v3/maintenance/snapshot")
   end)
 
   it("gets the digests of /status only if it may read all keys", function()

@@ -63,6 +63,7 @@ describe("with --tokens, etcd's API", function()
       assert.equal(expected, c:try("kv/range", range, app))
       assert.equal(expected, c:try("kv/deleterange", range, app))
       assert.equal(expected, c:try("kv/txn", { failure = { { request_range = range } } }, app))
+      assert.equal(expected, c:try("kv/txn", { compare = { range } }, app))
       assert.equal(not case[3] and "rpc error: code = PermissionDenied desc = etcdserver: permission denied" or nil,
         c:stream("watch", { { create_request = range } }, app):read()[1].cancel_reason)
     end
