@@ -6,6 +6,7 @@
  *
  * The keys also need a PERMIT, which a reader gets only by naming its client's token and the keys that it will read. So
  * no route can forget to check the rights. A view still has all keys, so a reader must keep to those that it has named.
+ * The history has keys and values, too, but needs no permit. So read its changes only for a watcher or with a view.
  *
  * No reader can go around the gate: struct distributedkv is private, and no function here returns the state machine. So
  * the functions below, and those of a view or a snapshot, are all that a request can do with the state. */
