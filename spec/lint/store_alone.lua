@@ -1,5 +1,6 @@
 --- Checks that the store works without the laboratory: `kvserver spec/lint/store_alone.lua FOLDER` starts the kvserver
--- of this folder as a node with a data directory and a hook, uses it with kvctl and the console, and stops it.
+-- of this folder as a node with a data directory and a hook, uses it with kvctl and the console, and stops it. Then it
+-- starts the node with --enable-faults, and cuts its power.
 local client_module = require "kvserver.client"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -40,3 +41,15 @@ node:kill "sigterm"
 local ended <const> = assert(node:wait())
 assert(ended.code == 0, ended.stderr)
 run("kvserver", "--inspect", data)
+
+local faulty <close> = process.spawn {
+  args = { folder .. "/kvserver", "--listen", "127.0.0.1:0", "--data", data, "--enable-faults" },
+  env = ENV, timeout_ms = TIMEOUT_MS,
+}
+faulty:wait_line "ready on"
+local cut <const> = process.run { -- fails, because the node ends without a response
+  args = { folder .. "/kvserver", "--console", data, "--rw", "-e", "fault.lose_power()" },
+  env = ENV, timeout_ms = TIMEOUT_MS,
+}
+assert(not uv.fs_stat(data .. "/faults"), "the power cut has not used its journal: " .. cut.stderr)
+assert(assert(faulty:wait()).signal == uv.constants.SIGKILL, "the power cut has not killed the node")

@@ -12,11 +12,11 @@
 --      and all nodes must have the same state.
 --
 -- Most rounds have small segments and frequent snapshots. In some rounds, one node is down for a while. With `lossy`,
--- most kills are also power cuts: kvserver.world.power_cut undoes changes that were not synced.
+-- most kills are also power cuts: kvserver.node.power_cut undoes changes that were not synced.
 local check = require "kvserver.check"
 local directory = require "spec.support.directory"
 local kv = require "kvserver.scenario"
-local power_cut = require "kvserver.world.power_cut"
+local power_cut = require "kvserver.node.power_cut"
 local sim = require "kvserver.sim"
 
 local M = {}

@@ -25,7 +25,7 @@
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local own_address = require "spec.support.own_address"
-local power_cut = require "kvserver.world.power_cut"
+local power_cut = require "kvserver.node.power_cut"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"

@@ -2,7 +2,7 @@
  * power can be cut. It is only used with --enable-faults.
  *
  * Power cuts. Before each change, the disk writes a record to a journal (DIR/faults/journal). The record says how to
- * undo the change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/lab/world/power_cut.lua undoes all
+ * undo the change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/node/power_cut.lua undoes all
  * changes that no sync covers. Like the kernel's page cache, the journal outlives the process. So the power can also be
  * cut after the process was killed or restarted. Removed files stay in DIR/faults. When all changes are durable, the
  * journal is emptied, and the removed files are deleted. This also happens when the real disk is full. Then all changes

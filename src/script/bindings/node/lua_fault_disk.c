@@ -39,7 +39,7 @@ int lua_fault_disk_lose(lua_State *L, struct fault_disk *disk) {
   enum status status = fault_disk_cut(disk, &err);
   if (status != STATUS_OK) return lua_push_result(L, status, &err);
   lua_getglobal(L, "require");
-  lua_pushliteral(L, "kvserver.world.power_cut");
+  lua_pushliteral(L, "kvserver.node.power_cut");
   lua_call(L, 1, 1);
   lua_getfield(L, -1, "undo");
   lua_pushstring(L, fault_disk_directory(disk));

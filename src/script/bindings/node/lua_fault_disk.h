@@ -9,7 +9,7 @@
 /* Reads the table {full =, slow_ms =, fail_sync =, torn_next =} at `arg`. An absent field means that this fault is off.
  * An unknown field or a wrong value raises an error that names the field. */
 struct fault_disk_state lua_fault_disk_check(lua_State *L, int arg);
-/* Simulates a power cut: undoes all writes that are not durable (kvserver.world.power_cut). Pushes the values of
+/* Simulates a power cut: undoes all writes that are not durable (kvserver.node.power_cut). Pushes the values of
  * lua_push_result, and returns their number. */
 int lua_fault_disk_lose(lua_State *L, struct fault_disk *disk);
 /* Pushes a table with these fields:

@@ -1,6 +1,6 @@
 --- Simulates a power cut of a real node: undoes the changes in its data directory that were not synced to disk.
 --
---     local power_cut = require "kvserver.world.power_cut"
+--     local power_cut = require "kvserver.node.power_cut"
 --     power_cut.undo("kvdata")
 --
 -- With `--enable-faults`, a node writes a journal of its changes (see src/faults/disk.h). The node must not write while
