@@ -29,6 +29,11 @@ describe("the layers of the Lua modules", function()
     end
   end)
 
+  it("keep an admin script from requiring the laboratory", function()
+    assert.same({ "admin/a.lua:2: kvserver.check is in the layer scenario, which is above tools\n", 1 },
+      check { ["base/a"] = "", ["../admin/a"] = 'require "kvserver.client"\nrequire "kvserver.check"\n' })
+  end)
+
   it("refuse a file on the wrong side of the folder lab/", function()
     for _, name in ipairs { "world/a", "lab/base/a" } do
       local message <const> = "expected the modules of the laboratory, and no others, in kvserver/lab/"
