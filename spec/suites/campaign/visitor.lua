@@ -49,7 +49,7 @@ local VISITS <const> = {
   { -- retries
     { 200, "PUT /kv/once", { value = "1" }, headers = { ["Idempotency-Key"] = "$visit" } },
     { 200, "PUT /kv/once", { value = "1" }, headers = { ["Idempotency-Key"] = "$visit" } },
-    { 409, "PUT /kv/once", { value = "2" }, headers = { ["Idempotency-Key"] = "$visit" } },
+    { 409, "PUT /kv/once", { value = "2" }, headers = { ["Idempotency-Key"] = "$visit" }, has = "key_reused" },
     { 200, "PUT /kv/once", '{"value":"3","client_id":"c$visit","seq":2}', is_numbered = true },
     { 409, "PUT /kv/once", '{"value":"4","client_id":"c$visit","seq":1}', is_numbered = true },
     { 409, "DELETE /kv/once", headers = { ["X-Cluster"] = "00000000000000a1" } },
