@@ -102,6 +102,7 @@ local BUGS <const> = {
     name = "snapshot-without-clients", file = "m5_snapshots", changes = { edits_of "sessions-not-restored" },
     bug = "a snapshot restores the keys, but not the table of client_id and seq",
     rule = "a snapshot has the table of client_id and seq",
+    undecided = { ["no-status"] = "perhaps without a snapshot" }, -- only a status can show that one was sent
   },
 }
 
@@ -123,6 +124,7 @@ for _, row in ipairs(BUGS) do
       scenario = {
         file = "scenarios/milestones/" .. row.file .. ".lua", world = "external",
         server = "spec/support/external_kvserver.lua", env = variant.env, variant = variant.name,
+        undecided = row.undecided and row.undecided[variant.name],
       },
     }
   end
