@@ -86,7 +86,7 @@ return {
   ["hooks-start-after-log"] = 4,
   ["hooks-start-too-early"] = 2,
   ["hung-leader-stays"] = 4,
-  ["idempotency-key-unchecked"] = 13,
+  ["idempotency-key-unchecked"] = 64,
   ["inflight-not-reset"] = 3,
   ["install-forgets-applied"] = 1,
   ["job-without-sync"] = 1,
