@@ -6,6 +6,7 @@ local sanitizer = require "spec.support.sanitizer"
 
 local SEEDS <const> = sanitizer.name() and "2..2" or "1..1" -- `make scenarios` runs many more
 local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
+local MANY_SEEDS_TIMEOUT_MS <const> = 1200000 -- they need two minutes of processor time, beside the other specs
 
 -- Returns the sorted paths of the files in a folder that declare a scenario.
 local function declaring(folder)
@@ -16,10 +17,10 @@ local function declaring(folder)
 end
 
 -- Runs the Consul scenario, which must pass, and returns its output.
-local function run_consul(seeds)
+local function run_consul(seeds, timeout_ms)
   local done <const> = process.run {
     args = { process.self(), "--script", "spec/suites/consul.lua", "--world", "sim", "--seeds", seeds },
-    timeout_ms = TIMEOUT_MS,
+    timeout_ms = timeout_ms or TIMEOUT_MS,
   }
   assert.equal(0, done.code, done.stdout .. done.stderr)
   return done.stdout
@@ -44,7 +45,7 @@ describe("the shipped scenarios", function()
   -- In about one of 50 seeds, a node that is behind has a blocking read, and keeps passing later reads to the leader.
   -- The range is wide, so that it still contains such a seed after a change of the simulated schedules.
   it("do not blame a blocking read of Consul for a change that its node has not applied #long", function()
-    run_consul(sanitizer.name() and "132101..132120" or "132101..132600")
+    run_consul(sanitizer.name() and "132101..132120" or "132101..132600", MANY_SEEDS_TIMEOUT_MS)
   end)
 
   -- Seed 2 has no faults and the default size of the history, so no node forgets a change.
