@@ -40,8 +40,8 @@
 #include <lua.h>
 
 #include "http/connection.h"
+#include "lab/bindings/bindings.h"
 #include "lab/bindings/lua_http.h"
-#include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "types/limits.h"
 
