@@ -29,7 +29,7 @@ describe("etcd as the server of scenarios", function()
 
   it("passes the milestones, except that its snapshot cannot be seen", function()
     local dir <close> = directory.new()
-    local output <const> = run(dir, 0, "scenarios/milestones", "--server", "etcd", "--quiet")
+    local output <const> = run(dir, 3, "scenarios/milestones", "--server", "etcd", "--quiet")
     assert.matches("\nundecided in [^\n]*milestone 5[^\n]*\n9 passed, 0 failed, 1 undecided, 5 skipped\n$", output)
   end)
 
