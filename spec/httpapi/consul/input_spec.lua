@@ -46,4 +46,15 @@ describe("Consul's API", function()
     assert.is_nil(ignored("PUT /v1/txn", '[{"KV":{"Verb":"set","Key":"a","Index":0,"Session":""}},'
       .. '{"KV":{"Verb":"cas","Key":"a","Index":1}},{"KV":{"Verb":"lock","Key":"a","Session":"s"}}]'))
   end)
+
+  it("ignores a harmless name of the native API in any spelling, as etcd's API does", function()
+    local c <close> = consul.cluster()
+    for _, name in ipairs { "clientId", "client-id", "idempotency_key", "remaining" } do
+      for _, line in ipairs { "PUT /v1/kv/a", "GET /v1/kv/a" } do
+        assert.equal(name, c:ask(("%s?%s=1"):format(line, name)).headers["x-ignored"], line)
+      end
+      assert.equal(name, c:ask("POST /v3/kv/put", ('{"key":"Yg==","%s":"1"}'):format(name)).headers["x-ignored"])
+      assert.matches("^400 ", c:said(("GET /kv/a?%s=1"):format(name)))
+    end
+  end)
 end)

@@ -5,7 +5,7 @@
  * client can send with all of its requests; the header X-Ignored of the response lists those.
  *
  * The other dialects imitate servers that ignore unknown names, and clients depend on this. So their routes refuse only
- * a name of the native API, or a near miss of a name that guards or limits a write.
+ * a name of the native API that is not harmless, or a near miss of a name that guards or limits a write.
  *
  * Headers that would change the meaning of the body are refused here, too. */
 #include "httpapi/input/input.h"
@@ -167,7 +167,7 @@ static bool is_near(const struct route *route, const struct guard *guard, const 
 }
 
 /* These names mean nothing outside of their own routes. */
-#define LOCAL_PARAMS (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(ALL))
+#define LOCAL_PARAMS (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(ALL) | PARAM(REMAINING))
 
 /* Returns the name of this API that the client probably means; NULL if there is none. */
 static const char *find_meant(const struct request *request, const struct stem *stem) {
@@ -272,7 +272,7 @@ bool input_judge(const struct request *request, const struct json_shape *shape, 
   struct stem stem;
   set_stem(&stem, name);
   const char *meant = find_meant(request, &stem);
-  if (meant != NULL) {
+  if (meant != NULL && (route->dialect->refuses_unknown_names || !is_harmless(route, bytes_of(meant)))) {
     explain(request, shape, name, meant, why);
     return false;
   }
