@@ -271,8 +271,13 @@ function Virtual:wait(wait)
   return wait.value
 end
 
+--- Waits for some time. Any time above 0 advances the clock, even if it vanishes in a sum of floats. Otherwise a loop
+-- that sleeps until a deadline on another clock, such as kvserver.world.scenario_clock, might never end.
+-- @tparam number ms
 function Virtual:sleep(ms)
-  self:wait { at = self.now() + ms, task = nil, is_over = false } -- a table that grows later is slower
+  local now <const> = self.now()
+  if ms > 0 and now + ms == now then ms = 1 / US_PER_MS end
+  self:wait { at = now + ms, task = nil, is_over = false } -- a table that grows later is slower
 end
 
 --- Makes the main task raise an error at its next wait. Later calls do nothing.
