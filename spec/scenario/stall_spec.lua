@@ -368,9 +368,9 @@ describe("the implied faults of requests", function()
     assert.equal(0, count_seeds({ workers = PAUSES.workers, requests = false }, in_worker(writer "connect")))
   end)
 
-  it("discard the failure of a client that gives up, but no later one", function()
+  it("discard the failure of a client that gives up, but no later one, and name their option in both", function()
     local function verdict_of(delay)
-      return under("implied_lose_response", function(c)
+      local result <const> = under("implied_lose_response", function(c)
         c:nemesis(PAUSES)
         c:worker("w", function()
           local client <const> = c:connect()
@@ -378,7 +378,9 @@ describe("the implied faults of requests", function()
           if delay then kv.sleep(delay) end
           error "no response"
         end):join()
-      end).verdict
+      end)
+      assert.matches("requests = false", result.why)
+      return result.verdict
     end
     assert.same({ "undecided", "fail" }, { verdict_of(), verdict_of "1ms" })
   end)

@@ -45,8 +45,8 @@ function M.explain(run, why)
   local review <const> = { why = tostring(why) }
   if world.review then world:review(review, run.cluster.failure_kinds:of(why)) end
   local remarks <const> = review.why ~= tostring(why) and review.why .. "\n" or ""
-  local stall <const> = excuses.of(run.cluster):remark()
-  return remarks .. (stall and stall .. "\n" or "") .. head .. report.ending(run)
+  local faults <const> = excuses.of(run.cluster):remark()
+  return remarks .. (faults and faults .. "\n" or "") .. head .. report.ending(run)
     .. (ok and "" or "\n  no report: " .. tostring(problem)), result
 end
 

@@ -105,9 +105,8 @@ function M.judge(result, cluster, ending)
     if excuse then
       result.why = ("%s; the scenario ended with: %s"):format(excuse, result.why:match "[^\n]*")
       result.verdict, result.is_discarded, result.rule = "undecided", true, nil
-    elseif remark then
-      result.why = result.why .. "\n" .. remark
     end
+    if remark then result.why = result.why .. "\n" .. remark end
     if world and world.review then world:review(result, cluster.failure_kinds:of(ending.why)) end
     if result.is_misfit or result.verdict ~= "fail" then return end
     locate(result, trace)

@@ -106,12 +106,20 @@ local function describe(stall)
   return ("%s was %s for %s"):format(texts.terminal(stall.worker), stall.how, texts.duration(stall.ms))
 end
 
---- Returns a line for the message of a failure, which names the last stall; nil if there was none.
+--- Returns lines for the message of a failure, which name the unrequested faults and their options; nil if there was
+-- no such fault.
 -- @treturn ?string
 function Excuses:remark()
-  local last <const> = self.stalls[#self.stalls]
-  return last and describe(last) .. ", in which the leases and timeouts of any worker can expire; "
-    .. "if your program need not survive that, workers = { long_pauses = false } turns these stalls off"
+  local last <const>, lines = self.stalls[#self.stalls], {}
+  if last then
+    lines[1] = describe(last) .. ", in which the leases and timeouts of any worker can expire; "
+      .. "if your program need not survive that, workers = { long_pauses = false } turns these stalls off"
+  end
+  if self.has_lost_request then
+    lines[#lines + 1] = "the nemesis lost or delayed a request or a response; "
+      .. "if your program need not survive that, requests = false turns these faults off"
+  end
+  return lines[1] and table.concat(lines, "\n")
 end
 
 --- Returns why a failure at the current time is excused, or nil.
