@@ -249,6 +249,21 @@ describe("kv.copy #long", function()
     end
   end)
 
+  it("gives a copy the TTL of a session that deletes the source, or fails", function()
+    local w <close> = world()
+    w:hold("a/deleted?", { TTL = "60s", Behavior = "delete" })
+    w:hold("a/released?flags=7&", { TTL = "60s" })
+    w:run("kv.copy", "a/", "b/", PREFIX)
+    w:run("kv.copy", "a/deleted", "c")
+    for _, key in ipairs { "b/deleted", "c" } do assert.near(60000, w.node:http():get(key).expires_in_ms or 0, 5000) end
+    assert.same({ "7" }, { w:flags "b/released", w.node:http():get("b/released").lease })
+    assert.equal(0, w:run("kv.copy", "a/", "b/", OVERWRITE).changed)
+    w:hold("flags?flags=7&", { TTL = "60s", Behavior = "delete" })
+    w:assert_fails("a copy cannot have both", "kv.copy", "flags", "d")
+    w:hold("endless?", { Behavior = "delete" })
+    w:assert_fails("which has no TTL", "kv.copy", "endless", "d")
+  end)
+
   it("does not bring back a key that has expired meanwhile", function()
     local w <close> = world()
     w:run("kv.put", "a", "1", { ttl = "1s" })

@@ -155,6 +155,28 @@ describe("with a saved log,", function()
   end)
 end)
 
+describe("kvctl export --from #long", function()
+  it("gives a key the TTL of a session that deletes it, or fails", function()
+    local node <close> = http.node()
+    local dir <close> = directory.new()
+    local c <close> = client.connect(node:url())
+    for key, session in pairs {
+      a1 = { TTL = "90s", Behavior = "delete" }, a2 = { TTL = "90s" }, b = { Behavior = "delete" },
+    } do
+      local id <const> = json.decode(c:http("PUT", "/v1/session/create", { body = json.encode(session) }).body).ID
+      assert.equal(200, c:http("PUT", ("/v1/kv/%s?acquire=%s"):format(key, id), { body = "1" }).status)
+    end
+    local path <const> = dir.path .. "/backup"
+    output(node:url(), "backup", path)
+    assert.equal("key,value,ttl_ms\na1,1,90000\na2,1,\n", (output(node:url(), "export a --format csv --from", path)))
+    local result <const> = run(node:url(), "export b --from", path)
+    assert.same({ 1, "" }, { result.code, result.stdout })
+    assert.matches("which has no TTL; pass %-%-no%-ttl", result.stderr)
+    assert.equal("b=1\n", (output(node:url(), "export b --format env --no-ttl --from", path)))
+    assert.equal(output(node:url(), "get a1 -o json"), (output(node:url(), "get a1 -o json --from", path)))
+  end)
+end)
+
 describe("kvctl history", function()
   it("lists what a node with a short history still has, and says where that begins", function()
     local node <close> = http.node { watch_history_bytes = 65536 }

@@ -159,7 +159,7 @@ end
 function State:scan(range)
   local page <const> = page_of(self, range)
   for _, entry in ipairs(page.entries) do
-    entry.flags, entry.is_held = nil, nil
+    entry.flags, entry.is_held, entry.session_ms = nil, nil, nil
     if range.keys_only then entry.value = nil end
   end
   return page
@@ -187,9 +187,10 @@ end
 
 --- Iterates over the keys with a prefix.
 -- @tparam string prefix
+-- @tparam[opt] function on_endless gets each key that ends with a Consul session that has no TTL
 -- @treturn function returns a key, its value, its flags as digits (nil if they are 0), and the whole TTL of its
---   lease in milliseconds (nil without a lease)
-function State:entries(prefix)
+--   lease, or of a session that deletes it, in milliseconds (nil for other keys)
+function State:entries(prefix, on_endless)
   local page, at = page_of(self, { prefix = prefix }), 0
   return function()
     if at == #page.entries and page.next ~= "" then
@@ -198,7 +199,12 @@ function State:entries(prefix)
     local entry <const> = page.entries[at + 1]
     if not entry then return nil end
     at = at + 1
-    local ttl_ms <const> = entry.lease and (self.replica:lease_ttl_ms(entry.lease) or 0)
+    local ttl_ms = entry.session_ms
+    if entry.lease then
+      ttl_ms = self.replica:lease_ttl_ms(entry.lease) or 0
+    elseif ttl_ms == 0 and on_endless then
+      on_endless(entry.key)
+    end
     return entry.key, entry.value, entry.flags and ("%u"):format(entry.flags), ttl_ms
   end
 end

@@ -8,6 +8,7 @@
 local arguments = require "kvserver.base.arguments"
 local errors = require "kvserver.errors"
 local job = require "kvserver.admin.transfer.job"
+local listing = require "kvserver.admin.transfer.listing"
 local plan = require "kvserver.admin.transfer.plan"
 local snapshot = require "kvserver.admin.transfer.snapshot"
 local spelling = require "kvserver.base.spelling"
@@ -19,16 +20,19 @@ local TTL_MS_MIN <const> = 500 -- as in the HTTP API
 local ATOMIC_KEYS_MAX <const> = plan.CONSUL_OPERATIONS_MAX // 2 -- a move needs two operations
 local ATOMIC_BYTES_MAX <const> = 16 << 20 -- limits the memory; by default, a node accepts only half of this
 local MISSING <const> = { modified = 0 }
+local PERMANENT <const> = "export it with --no-ttl, and import that file, for a permanent copy"
 
 -- ---- reading ----
 
 -- Returns an iterator over the sources, which gives the key, the entry, and the key and the entry of the target.
-local function pairs_of(sources, targets, from, to)
+-- With `session_ttl`, a source that ends with its Consul session has the `ttl_ms` of this session.
+local function pairs_of(sources, targets, from, to, session_ttl)
   local next_source <const>, next_target <const> = sources:entries(), targets:entries()
   local target_key, target = next_target()
   return function()
     local key <const>, source <const> = next_source()
     if not key then return nil end
+    if session_ttl and source.session and not source.lease then source.ttl_ms = session_ttl(key, source.session) end
     local wanted <const> = to .. spelling.bytes(key):sub(#from + 1)
     while target_key and spelling.bytes(target_key) < wanted do target_key, target = next_target() end
     local name <const> = spelling.of(wanted)
@@ -44,7 +48,7 @@ local function choose_atomic(work, each_pair)
     if count > ATOMIC_KEYS_MAX or bytes > ATOMIC_BYTES_MAX then return nil end
     has_flags = has_flags or source.flags ~= nil
     local is_binary <const> = spelling.bytes(key) ~= key or spelling.bytes(target_key) ~= target_key
-    needs_native = needs_native or is_binary or source.lease ~= nil
+    needs_native = needs_native or is_binary or source.ttl_ms ~= nil
   end
   if has_flags and needs_native then return nil end
   work:make_atomic(has_flags)
@@ -54,13 +58,17 @@ end
 -- ---- the step for one key ----
 
 local function has_same_marks(source, target)
-  return source.flags == target.flags and (source.lease == nil) == (target.lease == nil)
+  return source.flags == target.flags and (source.ttl_ms == nil) == (target.lease == nil)
 end
 
 local function add_copy(work, key, source, target_key, target, how)
   if target.value == source.value and (not how.overwrites or has_same_marks(source, target)) then return end
   local write <const> = { key = target_key, modified = target.modified, value = source.value, flags = source.flags }
-  if not source.lease then return work:step { write } end
+  if not source.ttl_ms then return work:step { write } end
+  if source.flags and not source.lease then
+    error(("%s: the key has Consul's flags and expires with its session, but a copy cannot have both; %s"):format(
+      spelling.quote(key), PERMANENT), 0)
+  end
   write.ttl_ms = math.max(source.ttl_ms, TTL_MS_MIN)
   work:step { { key = key, modified = source.modified }, write } -- a key that has expired must not come back
 end
@@ -149,13 +157,14 @@ function M.run(node, name, from, to, options, on_changes)
   local work <close> = job.open(node, name)
   local sources <close> = snapshot.take(node, work.to, from, options.prefix)
   local targets <close> = snapshot.take(node, work.to, to, options.prefix)
-  local atomic_keys <const> = choose_atomic(work, pairs_of(sources, targets, from_bytes, to_bytes))
+  local session_ttl <const> = name == "copy" and listing.session_ttls(work.to, PERMANENT)
+  local atomic_keys <const> = choose_atomic(work, pairs_of(sources, targets, from_bytes, to_bytes, session_ttl))
   if atomic_keys == 0 then check_no_source(node, name, from, options.prefix, targets) end
   -- Consul's API needs a third operation to notice a deleted source. It is left out if the job would not fit otherwise.
   local has_room <const> = 3 * (atomic_keys or 0) <= plan.CONSUL_OPERATIONS_MAX
   local how <const> = { overwrites = options.overwrite, has_room = has_room }
   local add <const>, count, taken, first_taken = name == "move" and add_move or add_copy, 0, 0, nil
-  for key, source, target_key, target in pairs_of(sources, targets, from_bytes, to_bytes) do
+  for key, source, target_key, target in pairs_of(sources, targets, from_bytes, to_bytes, session_ttl) do
     count = count + 1
     if target.value and target.value ~= source.value and not options.overwrite then
       taken, first_taken = taken + 1, first_taken or target_key

@@ -20,6 +20,7 @@ local values = require "kvserver.base.values"
 local M = {}
 
 local TTL_MS_MIN <const> = 500 -- as in the HTTP API
+local PERMANENT <const> = "pass --no-ttl to export it as a permanent key"
 
 -- Converts the keys. `entries` gets a function for the progress, and returns an iterator over keys with their values,
 -- flags and TTLs. Returns `count` and `warnings` (text -> the `first` key and the `count` of keys); or nil and the
@@ -84,22 +85,6 @@ local function write_keys(entries, out, options)
   return done.count
 end
 
--- Returns a function that gives the TTL of a key that a Consul session holds. The sessions are read when the first such
--- key appears.
-local function session_ttls(to)
-  local sessions
-  return function(key, id)
-    sessions = sessions or listing.sessions(to)
-    if not sessions[id] then
-      error(("%s: the key may end with a Consul session that has just ended, or that the token may not see; try again, "
-        .. "use a token that may write the key, or pass --no-ttl"):format(spelling.quote(key)), 0)
-    end
-    if not sessions[id].deletes_keys then return nil end
-    return sessions[id].ttl_ms or error(("%s: the key ends with its Consul session, which has no TTL; pass --no-ttl to "
-      .. "export it as a permanent key"):format(spelling.quote(key)), 0)
-  end
-end
-
 local function export_cluster(connection, path, options)
   local prefix <const> = options.prefix or ""
   local node <close> = endpoints.of_one_cluster(connection)
@@ -121,7 +106,7 @@ local function export_cluster(connection, path, options)
     if without_leases and index <= without_leases then can_expire = false end
   end
   local ended <const> = can_expire and listing.download_ttls(to, prefix, ttls, moment, options.at ~= nil) or 0
-  local session_ttl <const> = session_ttls(to)
+  local session_ttl <const> = listing.session_ttls(to, PERMANENT)
   local count <const> = write_keys(function(on_block)
     return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
   end, out, options)
@@ -141,7 +126,10 @@ local function export_saved(path, options)
   local out <close> = spool.destination(path)
   local state <close> = saved_state.open(options.from, options.at)
   room:guard(out)
-  local count <const> = write_keys(function() return state:entries(options.prefix or "") end, out, options)
+  local function on_endless(key)
+    if not options.no_ttl then listing.refuse_endless(key, PERMANENT) end
+  end
+  local count <const> = write_keys(function() return state:entries(options.prefix or "", on_endless) end, out, options)
   out:publish(room)
   return count, state.index
 end

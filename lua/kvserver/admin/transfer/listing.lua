@@ -111,16 +111,34 @@ function M.index_without_leases(to)
   return status.leases == 0 and status.last_applied or nil
 end
 
---- Returns the Consul sessions that the token may see.
+--- Raises the error for a key that ends with a Consul session that has no TTL.
+-- @tparam string key
+-- @tparam string remedy
+function M.refuse_endless(key, remedy)
+  error(("%s: the key ends with its Consul session, which has no TTL; %s"):format(spelling.quote(key), remedy), 0)
+end
+
+--- Returns a function that gets a key and the Consul session that holds it. It returns the TTL of the session if its
+-- end deletes the key, and raises an error if that is unknown. The sessions are read at its first call.
 -- @param to a link of kvserver.admin.transfer.link
--- @treturn table id -> `deletes_keys`, and `ttl_ms` if the session has a TTL
-function M.sessions(to)
-  local sessions <const> = {}
-  for _, session in ipairs(json.decode(get(to, "/v1/session/list"))) do
-    local ttl_ms <const> = types.duration_ms(session.TTL)
-    sessions[session.ID] = { deletes_keys = session.Behavior == "delete", ttl_ms = ttl_ms ~= 0 and ttl_ms or nil }
+-- @tparam string remedy the end of these errors
+-- @treturn function
+function M.session_ttls(to, remedy)
+  local sessions
+  return function(key, id)
+    if not sessions then
+      sessions = {}
+      for _, session in ipairs(json.decode(get(to, "/v1/session/list"))) do sessions[session.ID] = session end
+    end
+    if not sessions[id] then
+      error(("%s: the key may end with a Consul session that has just ended, or that the token may not see; try again, "
+        .. "use a token that may write the key, or %s"):format(spelling.quote(key), remedy), 0)
+    end
+    if sessions[id].Behavior ~= "delete" then return nil end
+    local ttl_ms <const> = types.duration_ms(sessions[id].TTL) or 0
+    if ttl_ms == 0 then M.refuse_endless(key, remedy) end
+    return ttl_ms
   end
-  return sessions
 end
 
 --- Finds the keys with a prefix that have a TTL or a lease. Consul's listing does not show this.

@@ -11,7 +11,8 @@
  *     2: expire), the token's name, the key, the value, and the previous created (0: none), modified, lease and value
  *   r:hold()                                          keeps the present state for `scan` and `write`
  *   r:scan(prefix, after, before, reverse, limit, bytes_max) -> {{key =, value =, created =, modified =, lease =,
- *                                                                flags =, is_held =}, ...}, more
+ *                                                                flags =, is_held =, session_ms =}, ...}, more
+ *     `session_ms` is the TTL of a session whose end deletes the key; 0 if that session has no TTL
  *   r:lease_ttl_ms(lease) -> the whole TTL of a lease; nil if it has ended
  *   r:write(file) -> true | nil, message              writes a backup to a Lua file
  *
@@ -251,7 +252,11 @@ static void push_entry(lua_State *L, const struct kvsm_view *view, const struct 
   lua_set_integer(L, "modified", entry->versions.modified);
   if (entry->versions.lease != 0) lua_set_integer(L, "lease", entry->versions.lease);
   if (marks.flags != 0) lua_set_integer(L, "flags", marks.flags);
-  if (session_id_is_set(marks.holder)) lua_set_boolean(L, "is_held", true);
+  if (!session_id_is_set(marks.holder)) return;
+  struct session session;
+  lua_set_boolean(L, "is_held", true);
+  if (kvsm_view_session_from(view, marks.holder, &session) && session.deletes_keys)
+    lua_set_integer(L, "session_ms", session.ttl_ms);
 }
 
 static int replica_scan(lua_State *L) {
