@@ -79,7 +79,9 @@ describe("kv.copy and kv.move #long", function()
     w:assert_fails("no key begins with", "kv.copy", "x/", "a/", PREFIX)
     spool.BLOCK_BYTES = 100
     w:assert_fails("--max-key-bytes", "kv.move", "a/", "bb/", PREFIX)
-    assert.equal(0, w:run("kv.move", "x/", "a/", PREFIX).keys) -- the repetition of a finished move
+    w:assert_fails("no key begins with", "kv.move", "x/", "a/", PREFIX)
+    w:run("kv.put", "x/1", "1")
+    for keys = 1, 0, -1 do assert.equal(keys, w:run("kv.move", "x/", "a/", PREFIX).keys) end -- and its repetition
     w:assert_fails("pass --prefix", "kv.copy", "a/", "b/")
     w:run("kv.move", "a/001", "b")
     assert.equal(0, w:run("kv.move", "a/001", "b").keys)
@@ -288,6 +290,14 @@ describe("kv.move #long", function()
       w:run("kv.delete", "b/own")
       assert.is_nil(w:run("kv.get", "elsewhere"))
     end
+  end)
+
+  it("can be repeated if the node retains only its last batches, but fails for a source that never was", function()
+    local w <close> = world { watch_history_bytes = 65536 }
+    spool.BLOCK_BYTES = 10000
+    fill(w, 200, ("v"):rep(1000))
+    for _, keys in ipairs { 200, 0 } do assert.equal(keys, w:run("kv.move", "a/", "b/", PREFIX).keys) end
+    w:assert_fails("no key begins with", "kv.move", "a/typo/", "b/", PREFIX)
   end)
 
   it("does not leave a permanent value only in a target that expires", function()

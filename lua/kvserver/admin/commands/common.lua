@@ -149,4 +149,27 @@ function M.change_lines(format, changes, columns)
   return views.change_lines(changes)
 end
 
+--- Returns the next changes after an index that the node still has, and the index after which they begin. A busy node
+-- drops its oldest changes before the next request arrives, so each further attempt leaves out more.
+-- @param http a client
+-- @tparam table what `key` or `prefix`
+-- @tparam integer after
+-- @tparam integer last the index at which the caller stops
+-- @treturn table the response of GET /watch
+-- @treturn integer
+function M.read_kept(http, what, after, last)
+  local margin = 0
+  while true do
+    local news <const>, kind, text = http:changes {
+      key = what.key, prefix = what.prefix, after = after, wait_ms = 0, previous = true,
+    }
+    if not (news and news.err_code == "compacted" and news.first_index) then
+      return M.expect(news, kind, text), after
+    end
+    local first <const> = math.max(news.first_index, after + 2)
+    after, margin = math.min(first - 1 + margin, last), 2 * margin + 64
+    if after == last then return { events = {}, index = last }, last end
+  end
+end
+
 return M

@@ -17,21 +17,6 @@ local OF_LOG <const> = {
   columns = { "index", "op", "key", "value", "reason", "previous", "time", "not_before", "token" },
 }
 
--- Returns the next changes after an index that the node still has, and the index after which they begin. A busy node
--- drops its oldest changes before the next request arrives, so each further attempt leaves out more.
-local function read_kept(http, what, after, last)
-  local margin = 0
-  while true do
-    local news <const>, kind, text = http:changes {
-      key = what.key, prefix = what.prefix, after = after, wait_ms = 0, previous = true,
-    }
-    if not (news and news.err_code == "compacted" and news.first_index) then return expect(news, kind, text), after end
-    local first <const> = math.max(news.first_index, after + 2)
-    after, margin = math.min(first - 1 + margin, last), 2 * margin + 64
-    if after == last then return { events = {}, index = last }, last end
-  end
-end
-
 local function list_of_node(node, what, on_page)
   local probe <const> = { prefix = what.key or what.prefix, limit = 1, keys_only = true }
   local last <const> = expect(node:http():scan(common.merged(common.LINEARIZABLE, probe))).index
@@ -41,7 +26,7 @@ local function list_of_node(node, what, on_page)
       .. "saved log (--from), and a form such as 2026-03-02T09:15Z"):format(what.since.index, last))
   end
   while after < last do
-    local news <const>, start <const> = read_kept(node:http(), what, after, last)
+    local news <const>, start <const> = common.read_kept(node:http(), what, after, last)
     if start > after and (what.since or not is_first) then
       errors.raise("compacted", ("the node no longer has the changes at the indices %d to %d; begin at a later index, "
         .. "or read a saved log (--from)"):format(after + 1, start))

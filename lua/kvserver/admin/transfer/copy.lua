@@ -6,6 +6,7 @@
 -- on the condition that the target is as it was read. A move deletes the source in the same step, on the same
 -- condition. So a key is never missing from both places, and no write of another client is lost.
 local arguments = require "kvserver.base.arguments"
+local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local job = require "kvserver.admin.transfer.job"
 local listing = require "kvserver.admin.transfer.listing"
@@ -130,13 +131,27 @@ local function was_moved(node, key, target)
   return event and event.index == target.modified and event.changes[1].op == "delete"
 end
 
+-- Returns whether the node's history shows a change below a prefix. If it is empty now, its keys were removed.
+local function had_keys(node, prefix)
+  local probe <const> = common.merged(common.LINEARIZABLE, { prefix = prefix, limit = 1, keys_only = true })
+  local after, last <const> = 0, common.expect(node:http():scan(probe)).index
+  while after < last do
+    local news <const> = common.read_kept(node:http(), { prefix = prefix }, after, last)
+    if news.events[1] then return true end
+    after = news.index
+  end
+  return false
+end
+
 -- After a move whose last response was lost, only the targets are left. Its repetition must not fail.
 local function check_no_source(node, name, from, is_prefix, targets)
   local quoted <const> = spelling.quote(from)
   local text <const> = is_prefix and "no key begins with " .. quoted or ("the key %s does not exist"):format(quoted)
   local key <const>, target <const> = targets:entries()()
-  if name == "move" and key and (is_prefix or was_moved(node, from, target)) then
-    return arguments.warn(text .. ", so nothing is left to move")
+  if name == "move" and key then
+    local is_repeated
+    if is_prefix then is_repeated = had_keys(node, from) else is_repeated = was_moved(node, from, target) end
+    if is_repeated then return arguments.warn(text .. ", so nothing is left to move") end
   end
   local is_folder <const> = not is_prefix and from:sub(-1) == "/"
   errors.raise("not_found", text .. (is_folder and "; for a prefix, pass --prefix (in Lua: prefix = true)" or ""))
