@@ -52,8 +52,12 @@ local function list(node, key, options, on_page)
   local what <const> = {
     key = key, prefix = options.prefix, from = options.from, since = options.since and times.point(options.since),
   }
-  if what.from then return require("kvserver.admin.saved_log.changes").list(what, on_page) end
-  list_of_node(node, what, on_page)
+  if not what.from then return list_of_node(node, what, on_page) end
+  local _, has_gap <const> = require("kvserver.admin.saved_log.changes").list(what, on_page)
+  if has_gap and what.since then
+    errors.raise("compacted", "the list is incomplete, because the saved log has a gap; begin after the gap, or leave "
+      .. "out since to list all that was saved")
+  end
 end
 
 local function collect(node, key, options)
@@ -104,7 +108,7 @@ return {
       help = "The command prints a line for each change, oldest first, with the value that it has replaced. Without "
         .. "--from, it lists what the node still has in memory, and fails if that lacks changes after --since. With "
         .. "--from, each line also has the time and the name of the token, and standard error names each gap. "
-        .. "The command fails if --since is beyond the end of the log.",
+        .. "The command fails if --since is before a gap, or beyond the end of the log.",
       check = function(call)
         return common.check_key_or_prefix(call) or saved.check_point(call.options, "since", "--")
       end,

@@ -107,6 +107,7 @@ end
 --   `on_gap`, a function that gets the first and the last index of each gap in place of standard error
 -- @tparam function on_page gets a list of changes, and true if they were saved late, so that their time is imprecise
 -- @treturn integer the last index of the saved log
+-- @treturn boolean whether the list has a gap after its beginning
 function M.list(what, on_page)
   local saved <const> = catalog.read(catalog.choose(what.from))
   local start <const>, problems <const> = first_base(saved).index, saved.problems
@@ -137,11 +138,11 @@ function M.list(what, on_page)
     on_problem = function(message) problems[#problems + 1] = message end,
   })
   report_gap(saved.last_index)
-  if not problems[1] then return saved.last_index end
+  if not problems[1] then return saved.last_index, has_gap end
   local text <const> = table.concat(problems, "\n")
   if has_gap or saved.lost_end or since <= start then error("the list may be incomplete: " .. text, 0) end
   arguments.warn(text)
-  return saved.last_index
+  return saved.last_index, false
 end
 
 return M
