@@ -60,6 +60,15 @@ describe("a seed", function()
       "--seed", "7").code)
   end)
 
+  it("takes the place of --seeds among the arguments of a script #long", function()
+    local script <const> = HEAD .. 'local c <close> = kv.cluster { nodes = 1 } print(...) error(arg[#arg])'
+    for _, seeds in ipairs { { "--seeds", "2..3", "b" }, { "--seeds=2..3", "b" } } do
+      local done <const> = run(script, "a", table.unpack(seeds))
+      assert.equal("seed 2\na\t--seed\t2\tb\n", done.stdout)
+      assert.matches("s.lua:2: b\n.*  run again: kvserver %-%-script %S+ a %-%-seed 2 b\n$", done.stderr)
+    end
+  end)
+
   it("fails a script with kv.cluster if a signal ends its process #long", function()
     local done <const> = run(HEAD .. [[
       local uv = require "luv"

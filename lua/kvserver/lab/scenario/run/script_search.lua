@@ -56,11 +56,22 @@ local function judge(why)
   return caught
 end
 
+-- Returns the arguments of the script, with a seed in the place of --seeds.
+local function words_with(seed)
+  local words <const>, _, from <const>, to <const> = command_line.words, command_line.find "seeds"
+  local list <const> = table.move({ "--seed", tostring(seed) }, 1, 2, from, table.move(words, 1, from - 1, 1, {}))
+  return table.move(words, to + 1, #words, #list + 1, list)
+end
+
 --- Runs the script in a child. A stall or a lost request can excuse its error, as in a scenario.
 -- @tparam function chunk the script
 function M.run_child(chunk)
   table.remove(arg) -- the seed, which a script with options of its own would refuse
-  if role == "range" then table.move({ "--seed", tostring(command_line.seed) }, 1, 2, #arg + 1, arg) end
+  if role == "range" then
+    table.remove(command_line.words)
+    command_line.words = words_with(command_line.seed)
+    table.move(command_line.words, 1, #command_line.words, 1, arg)
+  end
   local ok <const>, caught <const> = xpcall(chunk, judge, table.unpack(arg))
   if ok then return end
   if not caught.outcome then error(caught.why, 0) end
@@ -69,18 +80,18 @@ function M.run_child(chunk)
   os.exit(0, true)
 end
 
-local function program_of(child_role, words)
+local function program_of(child_role)
   return {
-    arguments = { "--script", command_line.path, table.unpack(words) }, cwd = command_line.directory,
+    arguments = { "--script", command_line.path, table.unpack(command_line.words) }, cwd = command_line.directory,
     env = { [VARIABLE] = child_role },
   }
 end
 
 -- The script may refuse an option that it does not know. So the seed follows its name only in the place of --seeds.
 local function replay_line(search, seed)
-  local words <const> = {}
-  for i, word in ipairs(search.program.arguments) do words[i] = texts.shell_word(word) end
-  table.insert(words, search.last_seed and #words + 1 or 1, "--seed " .. seed)
+  local words = { "--seed", tostring(seed), table.unpack(search.program.arguments) }
+  if search.last_seed then words = { "--script", command_line.path, table.unpack(words_with(seed)) } end
+  for i, word in ipairs(words) do words[i] = texts.shell_word(word) end
   return "kvserver " .. table.concat(words, " ")
 end
 
@@ -99,13 +110,9 @@ end
 -- @treturn integer the exit code
 function M.run_range()
   exit_guard.before_success(nil)
-  local text <const>, from <const>, to <const> = command_line.find "seeds"
-  local seeds <const>, words <const> = require("kvserver.scenario.run.runner").range(text), {}
+  local seeds <const> = require("kvserver.scenario.run.runner").range((command_line.find "seeds"))
   if not seeds or command_line.has_seed then arguments.fail("--seeds: expected A..B, and no --seed", "") end
-  for i, word in ipairs(command_line.words) do
-    if i < from or i > to then table.insert(words, word) end
-  end
-  local program <const> = program_of("range", words)
+  local program <const> = program_of "range"
   program.jobs, program.shows_output, program.timeout_ms = 1, true, SEED_MS_MAX
   return conclude(searches.over(program, seeds, false)) or command_line.exit_code() or 0
 end
@@ -124,8 +131,8 @@ end
 function M.finish()
   if role then return send_outcome() end
   if not outcome then return nil end
-  local program <const> = program_of("seed", command_line.words)
-  program.repeated = program_of("repeated", command_line.words)
+  local program <const> = program_of "seed"
+  program.repeated = program_of "repeated"
   return conclude(searches.continue(program, outcome))
 end
 
