@@ -57,6 +57,13 @@ describe("a lock of the Lua client", function()
     assert.same({ lock.token, true }, { client:get("a").created, lock:is_held() })
   end)
 
+  it("has the name, the value and the lease of its key", function()
+    local cluster <close> = nodes.cluster()
+    local client <const> = cluster:client((cluster:wait_leader()))
+    local lock <close> = assert(client:lock("a", { value = "host 1" }))
+    assert.same({ "a", "host 1", client:get("a").lease }, { lock.name, lock.value, lock.lease })
+  end)
+
   it("stays with its holder for longer than the TTL, even if the leader fails", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
