@@ -32,7 +32,8 @@ kv.scenario("a follower that lacks removed log entries gets a snapshot", options
   check.same_state(c)
 
   kv.mark(("%s, which has the snapshot of index %d, becomes leader and gets a retried write"):format(away, snapshot))
-  assert.is_true(leader:transfer(away))
+  -- The leader refuses until the follower has reported that it is no longer behind.
+  kv.eventually("the leader begins the transfer", "5s", function() return leader:transfer(away) end)
   away:wait_role("leader", { within = "5s" })
   local again <const> = client:again()
   assert.equal("same", again.replay, "the retried write was applied again")

@@ -268,6 +268,7 @@ end
 
 --- Asks the node, which must be the leader, to transfer its leadership to another node.
 -- @verb n:transfer(to)
+-- @treturn boolean false if it refuses, for example because the other node is still catching up
 fault { verb = "n:transfer", name = "transfer", feature = "transfer", takes = { required("to", "node"), TERM },
   run = function(node, to)
     node.cluster.log("%s is asked to transfer its leadership to %s", node.id, to.id)
