@@ -386,6 +386,24 @@ static void refuses_applied_write(struct fixture *fixture) {
   sim_check_refused(&fixture->check, 0, fixture->check.committed[1].request, 0);
 }
 
+static void count_time(struct fixture *fixture, uint64_t elapsed_ms, uint64_t turn_ms, uint64_t clock_ms) {
+  struct buffer command = {0};
+  command_encode(&(struct command){.op = OP_TIME, .elapsed_ms = elapsed_ms}, &command);
+  const struct log_entry entry = {.term = 1, .command = buffer_view(&command)};
+  sim_check_counted(&fixture->check, 0, &entry, turn_ms, clock_ms);
+  buffer_deinit(&command);
+}
+
+static void counts_slow_turn(struct fixture *fixture) {
+  count_time(fixture, 500, 1000, 1100);
+  count_time(fixture, 500, 1500, 1500);
+}
+
+static void counts_too_much(struct fixture *fixture) {
+  count_time(fixture, 500, 1000, 1100);
+  count_time(fixture, 600, 1500, 1500);
+}
+
 static void stale_read(struct fixture *fixture) {
   sim_check_read(&fixture->check, 1, 6, 7);
 }
@@ -690,6 +708,8 @@ static const struct {
     {"an acknowledged write is another request", acks_another_request},
     {"a refused write is applied", refuses_applied_write},
     {"a read misses an acknowledged write", stale_read},
+    {"no violation when a leader counts the rest of a slow turn", counts_slow_turn},
+    {"a leader counts more time than has passed", counts_too_much},
     {"no violation with a snapshot", no_violation_with_snapshot},
     {"a snapshot contains uncommitted entries", records_uncommitted},
     {"entries that no snapshot contains are removed", truncates_uncovered},

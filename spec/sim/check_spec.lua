@@ -40,6 +40,7 @@ local planted <const> = {
   ["an acknowledged write is another request"] = "the write is not in the committed log",
   ["a refused write is applied"] = "refused write: the write at index 1 is applied",
   ["a read misses an acknowledged write"] = "stale read: the node reads the state of index 6, although index 7",
+  ["a leader counts more time than has passed"] = "the cluster time by 600 ms, but its own clock advanced by only 500",
   ["a snapshot contains uncommitted entries"] = "snapshots: the node records a snapshot of index 4 and term 1",
   ["entries that no snapshot contains are removed"] = "snapshots: the node removes entries up to 3, but",
   ["a snapshot replaces a log that matches the snapshot"] =

@@ -45,14 +45,15 @@ static enum status log_append(struct log_store *store, const struct log_entry *e
   struct sim_storage *storage = of_log(store);
   struct log_store *inner = storage->inner->log;
   const struct raft *core = raft_node_core(storage->node->raft);
+  const uint64_t skipped_ms = storage->node->world->skips.total_us / US_PER_MS;
   enum status status = inner->ops->append(inner, entries, count);
   for (size_t i = 0; i < count && status == STATUS_OK; i++) {
     sim_ledger_append(&storage->ledger, &entries[i]);
     sim_check_appended(check_of(storage), storage->node->number, core, &entries[i]);
     if (core->role == RAFT_LEADER) sim_record_entry(storage->node->world, storage->node->number, &entries[i]);
     if (raft_leads(core))
-      sim_check_counted(check_of(storage), storage->node->number, &entries[i],
-                        sim_node_now_ms(storage->node) + storage->node->world->skips.total_us / US_PER_MS);
+      sim_check_counted(check_of(storage), storage->node->number, &entries[i], core->now_ms + skipped_ms,
+                        sim_node_now_ms(storage->node) + skipped_ms);
   }
   return status;
 }

@@ -10,7 +10,7 @@
 
 enum {
   COMMITTED_CAPACITY_MIN = 1024,
-  CLOCK_SLACK_MS = 20 /* tolerance for the cluster time, because a node reads its clock only once per turn */
+  CLOCK_SLACK_MS = 20 /* tolerance for the cluster time, which is counted in whole milliseconds */
 };
 
 static uint64_t matching_key(uint64_t index, uint64_t term) {
@@ -256,14 +256,15 @@ void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft
                  (unsigned long long)index, (unsigned long long)link->term);
 }
 
-void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t clock_ms) {
+void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t turn_ms,
+                       uint64_t clock_ms) {
   struct sim_checked_node *seen = &check->nodes[node];
   struct command command;
   if (sim_check_is_over(check) || entry->command.len == 0) return;
   if (command_decode(entry->command, &command) != STATUS_OK || command.op != OP_TIME) return;
   if (entry->term != seen->clock_term) {
     seen->clock_term = entry->term;
-    seen->clock_ms = clock_ms;
+    seen->clock_ms = turn_ms; /* the rest of this turn may be counted in the next entry */
     seen->counted_ms = 0;
     return;
   }

@@ -75,7 +75,7 @@ struct sim_checked_node {
   uint64_t applied_chain;
   uint64_t said_term;
   uint64_t clock_term; /* the newest term in which the node has appended OP_TIME as leader */
-  uint64_t clock_ms;   /* the node's clock at the first OP_TIME of this term */
+  uint64_t clock_ms;   /* the node's clock before the turn with the first OP_TIME of this term */
   uint64_t counted_ms; /* the sum of elapsed_ms in the later OP_TIMEs of this term */
   struct sim_checked_peer {
     uint64_t number; /* number of the disk; 0: this element is free */
@@ -156,8 +156,10 @@ void sim_check_used_members(struct sim_check *check, uint8_t node, const struct 
 /* ---- the log of a node changes ---- */
 
 void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft *core, const struct log_entry *entry);
-/* Checks the time in an entry that a leader appends. `clock_ms` is the current time on the leader's clock. */
-void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t clock_ms);
+/* Checks the time in an entry that a leader appends. The leader's clock showed `turn_ms` when its turn began, and now
+ * shows `clock_ms`. */
+void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t turn_ms,
+                       uint64_t clock_ms);
 void sim_check_cutting(struct sim_check *check, uint8_t node, const struct raft *core, uint64_t index);
 void sim_check_truncating(struct sim_check *check, uint8_t node, uint64_t index);
 void sim_check_recording(struct sim_check *check, uint8_t node, struct snapshot_mark mark);
