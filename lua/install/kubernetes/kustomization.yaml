@@ -12,4 +12,4 @@ configMapGenerator:
 images:
   - name: kvserver
     newName: registry.example.com/kvserver
-    newTag: 0.11.0
+    newTag: 0.12.0
