@@ -54,6 +54,7 @@ const PAGE_KEYS_MAX = 10000; // the most that a node lists in one response
 const SCAN_MEMORY_BYTES = 8 * 2 ** 20; // the pages of a scan beyond this size wait in a temporary file
 const ENTRIES_PER_TURN = 100; // a scan then lets the event loop run, so that locks are renewed and signals can abort
 const CLOCK_JUMP = 0.05; // if the wall clock jumps by more than this, the machine may have been suspended
+const UPTIME_STEP = 0.01; // the resolution of the uptime
 
 /** @typedef {string | Uint8Array} Value */
 /** @typedef {{signal?: AbortSignal}} Abortable When `signal` aborts, the call throws the signal's reason. */
@@ -688,12 +689,14 @@ let suspendedFor = 0, wallClockLead = (Date.now() - performance.now()) / 1000;
 /**
  * Returns the seconds since the start. On Linux, performance.now stops while the machine is suspended, but leases and
  * the retry window do not. The uptime includes a suspension; it is slow and coarse, so it is read only after a jump.
+ * A suspension is rounded up, so that a lock does not seem to outlast its lease.
  */
 function now() {
   const running = performance.now() / 1000, lead = Date.now() / 1000 - running;
   if (Math.abs(lead - wallClockLead) > CLOCK_JUMP) {
     wallClockLead = lead;
-    suspendedFor = Math.max(suspendedFor, uptime() - uptimeAtStart - performance.now() / 1000);
+    const awake = performance.now() / 1000;
+    suspendedFor = Math.max(suspendedFor, uptime() + UPTIME_STEP - uptimeAtStart - awake);
   }
   return running + suspendedFor;
 }
