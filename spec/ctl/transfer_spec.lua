@@ -74,6 +74,22 @@ describe("the TTL in an export", function()
     w:use_token("reader", { k = "r" })
     assert.error_matches(function() w:export { prefix = "k1" } end, "may not see; .* pass %-%-no%-ttl")
   end)
+
+  it("is that of the session that held the key at an earlier index #long", function()
+    local w <close> = world()
+    local deletes <const> = { TTL = "24h", Behavior = "delete" }
+    for _, key in ipairs { "k/deleted", "k/overwritten", "k/unchanged" } do w:hold(key .. "?", deletes) end
+    w:hold("k/released?", { TTL = "60s" })
+    w:hold("endless?", { Behavior = "delete" })
+    local at <const> = w:run("kv.put", "k/locked_later", "1").index
+    w:hold("k/locked_later?", deletes)
+    w:run("kv.put", "k/overwritten", "2")
+    w:run("kv.mdelete", { "k/deleted", "k/released", "endless" })
+    assert.equal("key,value,ttl_ms\nk/deleted,1,86400000\nk/locked_later,1,\nk/overwritten,1,86400000\nk/released,1,\n"
+      .. "k/unchanged,1,86400000\n", w:export { prefix = "k/", format = "csv", at = at })
+    assert.error_matches(function() w:export { prefix = "e", at = at } end, "which has no TTL; pass %-%-no%-ttl")
+    assert.equal("endless=1\n", w:export { prefix = "e", at = at, format = "env", no_ttl = true })
+  end)
 end)
 
 describe("an import that keeps existing keys", function()

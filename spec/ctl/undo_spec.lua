@@ -63,6 +63,18 @@ describe("kv.undo #long", function()
     assert.same(before, w:keys())
   end)
 
+  it("does not bring back a key that a session held when it was deleted", function()
+    local w <close> = world()
+    w:hold("a/deletes?", { Behavior = "delete", TTL = "60s" })
+    w:run("kv.put", "a/plain", "1")
+    w:hold("a/releases?", {})
+    w:hold("b?", { Behavior = "delete" })
+    local first <const> = w:run("kv.delete", "b").index
+    w:run("kv.delete", { prefix = "a/" })
+    assert.same({ "a/deletes", "a/releases", "b" }, w:run("kv.undo", first .. ".." .. w:last_index()).kept)
+    assert.same({ ["a/plain"] = "1" }, w:keys())
+  end)
+
   it("does not overwrite a concurrent write, and undoes the other keys", function()
     local w <close> = world()
     w:run("kv.mput", { a = "1", b = "1" })

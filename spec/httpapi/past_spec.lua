@@ -116,6 +116,29 @@ describe("a read with `at`", function()
     end
   end)
 
+  it("shows the session that held a key only with `remaining`, and in `previous` #long", function()
+    local node <close> = http.node()
+    local function hold(key, session)
+      local id <const> = json.decode(node:ask("PUT /v1/session/create", json.encode(session)).body).ID
+      assert.equal("true", node:ask(("PUT /v1/kv/%s?acquire=%s"):format(key, id), "1").body:match "%a+")
+      return id
+    end
+    local ended <const> = hold("ended", { Behavior = "delete", TTL = "1h" })
+    hold("same", {})
+    local index <const> = put(node, "permanent", "1")
+    local plain <const> = read(node, "GET /kv")
+    assert.equal(200, node:ask("PUT /v1/session/destroy/" .. ended).status)
+    assert.same(plain, read(node, "GET /kv?at=" .. index))
+    local sessions <const> = {}
+    for _, entry in ipairs(read(node, "GET /kv?remaining=true&at=" .. index).entries) do
+      sessions[entry.key] = entry.session
+    end
+    assert.same({ ended = { behavior = "delete", ttl_ms = 3600000 }, same = { behavior = "release", ttl_ms = 0 } },
+      sessions)
+    local events <const> = read(node, "GET /watch?prefix=&previous=true&after=" .. index).events
+    assert.same(sessions.ended, events[1].changes[1].previous.session)
+  end)
+
   it("gets 410 outside of the history, with the first index that it has", function()
     local node <close> = http.node { watch_history_bytes = 4096 }
     local api <const>, first <const> = openapi.load(node), put(node, "a", "1")

@@ -1,10 +1,12 @@
 /* The numbers in both rings are varints:
  *   a change          4 * key length + kind, previous_at, [versions, value length,] key, [value]   [..]: only a put
- *   a previous entry  versions, modified - created, value length, value
+ *   a previous entry  versions, modified - created, value length, value, [0, holder]          [..]: only a held key
  *   versions          created, writes, lease
  * A lease is mostly granted shortly before or after its key is created, so only the bits in which it differs from a
  * lease of that command are stored: 1 + 2 * these bits, plus 1 for a further lease (types/command.h). 0: no lease.
- * A change of this encoding needs a new HISTORY_FILE_VERSION. */
+ * The 0 before a holder cannot begin the next entry, because `created` is at least 1. Entries are found by their
+ * offsets, so versions that know no holders pass over them. Other changes of this encoding need a new
+ * HISTORY_FILE_VERSION. */
 #include "kvsm/history.h"
 
 #include <stdlib.h>
@@ -16,8 +18,6 @@
 #include "types/command.h"
 
 enum { HEAD_BYTES_MAX = 6 * VARINT_BYTES_MAX, KINDS_MAX = 4 };
-
-static const struct bytes no_bytes;
 
 struct history {
   struct ring changes;
@@ -65,11 +65,13 @@ static uint8_t *store_versions(uint8_t *at, uint64_t created, uint64_t writes, u
 
 static void add_previous(struct history *history, const struct entry *entry) {
   const struct key_versions *versions = &entry->versions;
-  uint8_t head[HEAD_BYTES_MAX];
+  uint8_t head[HEAD_BYTES_MAX], tail[1 + VARINT_BYTES_MAX], *tail_end = tail;
   uint8_t *at = store_versions(head, versions->created, versions->writes, versions->lease);
   at = varint_store(varint_store(at, versions->modified - versions->created), entry->value.len);
-  ring_add(&history->previous, bytes_make(head, (size_t)(at - head)), no_bytes, entry->value);
-  history->previous_bytes += (size_t)(at - head) + entry->value.len;
+  if (versions->holder.exists) tail_end = varint_store(varint_store(tail, 0), key_holder_encode(versions->holder));
+  const size_t head_bytes = (size_t)(at - head), tail_bytes = (size_t)(tail_end - tail);
+  ring_add(&history->previous, bytes_make(head, head_bytes), entry->value, bytes_make(tail, tail_bytes));
+  history->previous_bytes += head_bytes + entry->value.len + tail_bytes;
 }
 
 void history_add(struct history *history, const struct change *change, const struct entry *previous) {
@@ -214,6 +216,7 @@ bool history_previous(const struct history *history, uint64_t index, const struc
   take_versions(&rest, &versions->created, &versions->writes, &versions->lease);
   versions->modified = versions->created + take_number(&rest);
   CHECK(bytes_take_sized(&rest, &out->value));
+  if (rest.len > 0 && take_number(&rest) == 0) versions->holder = key_holder_decode(take_number(&rest));
   return true;
 }
 

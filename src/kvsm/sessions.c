@@ -151,6 +151,20 @@ struct key_marks sessions_marks(const struct sessions *sessions, struct bytes ke
   return kvmap_get(sessions->maps[SESSIONS_MARKS], key, &encoded) ? decode_marks(encoded) : (struct key_marks){0};
 }
 
+static struct key_holder decode_holder(struct bytes record) {
+  struct session session;
+  CHECK(session_decode(record, &session));
+  return (struct key_holder){.exists = true, .deletes_keys = session.deletes_keys, .ttl_ms = (uint32_t)session.ttl_ms};
+}
+
+struct key_holder sessions_holder(const struct sessions *sessions, struct bytes key) {
+  struct bytes record;
+  if (kvmap_count(sessions->maps[SESSIONS_KEYS]) == 0) return (struct key_holder){0};
+  const struct session_id id = sessions_marks(sessions, key).holder;
+  return kvmap_get(sessions->maps[SESSIONS_BY_ID], id_bytes(&id), &record) ? decode_holder(record)
+                                                                           : (struct key_holder){0};
+}
+
 /* Encodes a key of SESSIONS_KEYS in the scratch buffer. */
 static struct bytes held_key(struct sessions *sessions, struct session_id holder, struct bytes key) {
   buffer_clear(&sessions->key);
@@ -214,6 +228,14 @@ struct key_marks sessions_snapshot_marks(const struct sessions_snapshot *snapsho
   const struct kvmap_snapshot *marks = snapshot->maps[SESSIONS_MARKS];
   struct bytes encoded;
   return marks != NULL && kvmap_snapshot_get(marks, key, &encoded) ? decode_marks(encoded) : (struct key_marks){0};
+}
+
+struct key_holder sessions_snapshot_holder(const struct sessions_snapshot *snapshot, struct bytes key) {
+  const struct session_id id = sessions_snapshot_marks(snapshot, key).holder;
+  struct bytes record;
+  if (!session_id_is_set(id)) return (struct key_holder){0};
+  CHECK(kvmap_snapshot_get(snapshot->maps[SESSIONS_BY_ID], id_bytes(&id), &record));
+  return decode_holder(record);
 }
 
 void sessions_snapshot_seek(const struct sessions_snapshot *snapshot, enum session_map map, struct bytes first,

@@ -449,7 +449,7 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_MIN_INDEX] = {"min_index", "#", read_min_index, .help = "Waits until the node has applied this log index"},
     [PARAM_AT] = {"at", "#", read_at, .help = "Reads the state as it was at this log index"},
     [PARAM_REMAINING] = {"remaining", "?", read_remaining,
-                         .help = "With at: adds the time that the lease of each entry has left now, as expires_in_ms"},
+                         .help = "With at: adds the session of each entry, and the time that its lease has left now"},
     [PARAM_RAW] = {"raw", "?", read_raw, .help = "The body is the value itself, without JSON"},
     [PARAM_REDIRECTED] = {"redirected", "?", NULL, .help = "Another member has redirected the request"},
     [PARAM_FORWARD] = {"forward", "?", read_forward,

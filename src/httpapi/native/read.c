@@ -34,7 +34,7 @@ struct read_call {
   struct bytes known;    /* the ETags of If-None-Match */
   bool is_raw;           /* the body is the value itself, without JSON */
   struct page page;      /* GET /kv */
-  bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms, too */
+  bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms and session, too */
 };
 
 /* A response that is built in pieces. */
@@ -90,6 +90,14 @@ static bool find_value(const struct pieces *pieces, struct bytes key, struct byt
   return true;
 }
 
+void entry_append_holder(struct key_holder holder, struct buffer *out) {
+  if (!holder.exists) return;
+  buffer_append_text(out, holder.deletes_keys ? ",\"session\":{\"behavior\":\"delete\",\"ttl_ms\":"
+                                              : ",\"session\":{\"behavior\":\"release\",\"ttl_ms\":");
+  buffer_append_u64_decimal(out, holder.ttl_ms);
+  buffer_append_byte(out, '}');
+}
+
 void entry_append_end(const struct key_versions *versions, bool omits_expiry, struct buffer *out) {
   buffer_append_text(out, ",\"created\":");
   buffer_append_u64_decimal(out, versions->created);
@@ -108,6 +116,7 @@ void entry_append_end(const struct key_versions *versions, bool omits_expiry, st
 
 static void end_entry(struct pieces *pieces, struct buffer *out) {
   const struct read_call *read = &pieces->read;
+  if (read->wants_remaining) entry_append_holder(pieces->versions.holder, out);
   entry_append_end(&pieces->versions, read->is_past && !read->wants_remaining, out);
 }
 
@@ -440,6 +449,7 @@ static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out)
   (void)out;
   key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range,
                  pieces->read.page.is_descending);
+  pieces->walk.reads_holders = pieces->read.wants_remaining;
   return HTTP_NEXT_MORE;
 }
 

@@ -118,6 +118,7 @@ static bool write_previous(struct watch *watch, uint64_t index, const struct cha
   if (!watch->place.in_previous) write_key(watch, ",\"previous\":{", change->key, out);
   watch->place.in_previous = !write_value(watch, previous.value, out);
   if (watch->place.in_previous) return false;
+  entry_append_holder(previous.versions.holder, out);
   entry_append_end(&previous.versions, true, out);
   return true;
 }

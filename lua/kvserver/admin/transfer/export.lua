@@ -106,13 +106,13 @@ local function export_cluster(connection, path, options)
     if without_leases and index <= without_leases then can_expire = false end
   end
   local ended <const> = can_expire and listing.download_ttls(to, prefix, ttls, moment, options.at ~= nil) or 0
-  local session_ttl <const> = listing.session_ttls(to, PERMANENT)
+  local session_ttl <const> = options.at and listing.past_session_ttls(PERMANENT) or listing.session_ttls(to, PERMANENT)
   local count <const> = write_keys(function(on_block)
     return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
   end, out, options)
   if options.at and count > 0 and not options.no_flags then
-    arguments.warn("an export with --at omits Consul's flags, and makes the keys of its sessions permanent, because "
-      .. "the history stores neither; a saved log (--from) has both")
+    arguments.warn("an export with --at omits Consul's flags, because the history does not store them; a saved log "
+      .. "(--from) has them")
   end
   if options.at and ended > 0 then
     arguments.warn(("%d of the keys got ttl_ms %d, because their leases have ended, so they expire right after an "

@@ -39,7 +39,8 @@ function M.download(node, prefix, file)
   return index, math.tointeger(tonumber(response.headers["x-raft-index"]))
 end
 
---- Like `download`, for the keys at a log index. They come from pages of GET /kv, which have no flags and no sessions.
+--- Like `download`, for the keys at a log index. They come from pages of GET /kv, which have no flags. A key
+-- that ends with a Consul session has that session's TTL in the place of its id; see `past_session_ttls`.
 -- @param node the connection of a console
 -- @tparam string prefix
 -- @param file an empty file of kvserver.admin.transfer.spool
@@ -49,11 +50,15 @@ function M.download_past(node, prefix, file, at)
   local after, has_leases, separator = nil, false, ""
   file:write "["
   repeat
-    local page <const> = common.expect(node:http():scan { prefix = prefix, after = after, limit = PAGE_KEYS, at = at })
+    local page <const> = common.expect(node:http():scan {
+      prefix = prefix, after = after, limit = PAGE_KEYS, at = at, remaining = true,
+    })
     local items <const> = {}
     for i, entry in ipairs(page.entries) do
-      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":0,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
-        separator, json.encode(entry.key), types.base64_encode(entry.value), entry.created, entry.modified)
+      local is_deleted <const> = entry.session and entry.session.behavior == "delete"
+      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":0,"Value":"%s",%s"CreateIndex":%d,"ModifyIndex":%d}'):format(
+        separator, json.encode(entry.key), types.base64_encode(entry.value),
+        is_deleted and ('"Session":"%d",'):format(entry.session.ttl_ms) or "", entry.created, entry.modified)
       separator, has_leases = ",", has_leases or entry.lease ~= nil
     end
     file:write(table.concat(items))
@@ -138,6 +143,16 @@ function M.session_ttls(to, remedy)
     local ttl_ms <const> = types.duration_ms(sessions[id].TTL) or 0
     if ttl_ms == 0 then M.refuse_endless(key, remedy) end
     return ttl_ms
+  end
+end
+
+--- Like `session_ttls`, for the file of `download_past`.
+-- @tparam string remedy
+-- @treturn function
+function M.past_session_ttls(remedy)
+  return function(key, ttl_digits)
+    if ttl_digits == "0" then M.refuse_endless(key, remedy) end
+    return math.tointeger(ttl_digits)
   end
 end
 

@@ -24,7 +24,8 @@ local types = require "kvserver.types"
 local M = {}
 
 -- A change: its key as a word, which has no NUL; its number; its index; the hash of its value, or 0 for a deletion;
--- 1 if the key had a lease or has expired; the offset and the size of the replaced value, or -1 if there was none.
+-- 1 if the key had a lease or a session, or has expired; the offset and the size of the replaced value, or -1 if there
+-- was none.
 local RECORD <const> = ">zi8i8i8Bi8i8"
 local POSTPONED <const> = "%d %d %d %s %s\n" -- the version, the offset and size of the value, the flags, and the key
 local GROUP_KEYS <const> = 1000 -- their present entries are read together
@@ -43,7 +44,7 @@ local function add_change(run, index, change)
     offset, size, run.values_bytes = run.values_bytes, #previous.value, run.values_bytes + #previous.value
     run.values:write(previous.value)
   end
-  local had_lease <const> = change.reason == "expired" or previous and previous.lease
+  local had_lease <const> = change.reason == "expired" or previous and (previous.lease or previous.session)
   run.count, run.has_changes = run.count + 1, run.has_changes or not is_later
   run.records:add(RECORD:pack(spelling.to_word(change.key), run.count, index,
     change.value and types.hash(change.value) or 0, had_lease and 1 or 0, offset, size))
