@@ -116,7 +116,7 @@ describe("a read with `at`", function()
     end
   end)
 
-  it("shows the session that held a key only with `remaining`, and in `previous` #long", function()
+  it("shows the session that held a key only with `holders`, and in `previous`", function()
     local node <close> = http.node()
     local function hold(key, session)
       local id <const> = json.decode(node:ask("PUT /v1/session/create", json.encode(session)).body).ID
@@ -128,9 +128,9 @@ describe("a read with `at`", function()
     local index <const> = put(node, "permanent", "1")
     local plain <const> = read(node, "GET /kv")
     assert.equal(200, node:ask("PUT /v1/session/destroy/" .. ended).status)
-    assert.same(plain, read(node, "GET /kv?at=" .. index))
+    assert.same(plain, read(node, "GET /kv?remaining=true&at=" .. index))
     local sessions <const> = {}
-    for _, entry in ipairs(read(node, "GET /kv?remaining=true&at=" .. index).entries) do
+    for _, entry in ipairs(read(node, "GET /kv?holders=true&at=" .. index).entries) do
       sessions[entry.key] = entry.session
     end
     assert.same({ ended = { behavior = "delete", ttl_ms = 3600000 }, same = { behavior = "release", ttl_ms = 0 } },

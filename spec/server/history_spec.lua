@@ -65,6 +65,19 @@ describe("after a clean restart, a node", function()
     end
   end)
 
+  it("knows which of the replaced entries a Consul session held #long", function()
+    local id <const> = c:ask("PUT /v1/session/create", '{"Behavior":"delete","TTL":"1h"}').json.ID
+    assert.equal(200, c:ask("PUT /v1/kv/b/held?acquire=" .. id, "").status)
+    local index <const> = c:put("b/plain", "1")
+    assert.equal(200, c:ask("DELETE /kv?prefix=b/").status)
+    snapshot(c, 1)
+    stop(c, 1)
+    assert.matches("^history_loaded", start(c, 1))
+    local entries <const> = c:ask("GET /kv?prefix=b/&holders=true&at=" .. index).json.entries
+    assert.same({ { behavior = "delete", ttl_ms = 3600000 }, "1" }, { entries[1].session, entries[2].value })
+    assert.is_nil(entries[2].session)
+  end)
+
   it("starts at its snapshot, and says so, if the file is damaged or missing", function()
     stop(c, 1)
     c.world:keep_files(1)

@@ -15,6 +15,7 @@
 ---@field modified integer the log index at which the key was last written
 ---@field lease? integer
 ---@field expires_in_ms? integer
+---@field session? { behavior: "release"|"delete", ttl_ms: integer } only in `previous`, and with `holders`
 
 ---@class kvserver.OperationResult
 ---@field value? string

@@ -82,7 +82,9 @@ M.methods = {
   mdelete = { KEYS, write() },
   delete_prefix = { required("prefix", "word"), write { limit = "word", all = "boolean" } },
   txn = { required("txn", M.TXN), write() },
-  scan = { request(M.READ, M.AT, M.RANGE, { limit = "word", keys_only = "any", remaining = "boolean" }) },
+  scan = { request(M.READ, M.AT, M.RANGE, {
+    limit = "word", keys_only = "any", remaining = "boolean", holders = "boolean",
+  }) },
   changes = { required("options", options(watches.FIELDS, {
     wait_ms = "number", timeout_ms = "number", retry_ms = "number", headers = "table",
   }).kind) },

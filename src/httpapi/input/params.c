@@ -168,6 +168,10 @@ static bool read_remaining(struct request *request) {
   return read_bool(request, PARAM_REMAINING, &request->params.remaining);
 }
 
+static bool read_holders(struct request *request) {
+  return read_bool(request, PARAM_HOLDERS, &request->params.holders);
+}
+
 static bool read_previous(struct request *request) {
   return read_bool(request, PARAM_PREVIOUS, &request->params.previous);
 }
@@ -449,7 +453,9 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_MIN_INDEX] = {"min_index", "#", read_min_index, .help = "Waits until the node has applied this log index"},
     [PARAM_AT] = {"at", "#", read_at, .help = "Reads the state as it was at this log index"},
     [PARAM_REMAINING] = {"remaining", "?", read_remaining,
-                         .help = "With at: adds the session of each entry, and the time that its lease has left now"},
+                         .help = "With at: adds the time that the lease of each entry has left now, as expires_in_ms"},
+    [PARAM_HOLDERS] = {"holders", "?", read_holders,
+                       .help = "With at: describes the Consul session that held each entry, as session"},
     [PARAM_RAW] = {"raw", "?", read_raw, .help = "The body is the value itself, without JSON"},
     [PARAM_REDIRECTED] = {"redirected", "?", NULL, .help = "Another member has redirected the request"},
     [PARAM_FORWARD] = {"forward", "?", read_forward,

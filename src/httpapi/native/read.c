@@ -34,7 +34,8 @@ struct read_call {
   struct bytes known;    /* the ETags of If-None-Match */
   bool is_raw;           /* the body is the value itself, without JSON */
   struct page page;      /* GET /kv */
-  bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms and session, too */
+  bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms, too */
+  bool wants_holders;    /* GET /kv: entries of the past have the field `session` */
 };
 
 /* A response that is built in pieces. */
@@ -116,7 +117,7 @@ void entry_append_end(const struct key_versions *versions, bool omits_expiry, st
 
 static void end_entry(struct pieces *pieces, struct buffer *out) {
   const struct read_call *read = &pieces->read;
-  if (read->wants_remaining) entry_append_holder(pieces->versions.holder, out);
+  if (read->wants_holders) entry_append_holder(pieces->versions.holder, out);
   entry_append_end(&pieces->versions, read->is_past && !read->wants_remaining, out);
 }
 
@@ -449,7 +450,7 @@ static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out)
   (void)out;
   key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range,
                  pieces->read.page.is_descending);
-  pieces->walk.reads_holders = pieces->read.wants_remaining;
+  pieces->walk.reads_holders = pieces->read.wants_holders;
   return HTTP_NEXT_MORE;
 }
 
@@ -472,6 +473,7 @@ void route_kv_scan(struct request *request) {
   *CALL_DATA(call, struct read_call) = (struct read_call){
       .range = range,
       .wants_remaining = params->remaining,
+      .wants_holders = params->holders,
       .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only, .is_descending = params->reverse}};
   read_keys(call, request);
 }

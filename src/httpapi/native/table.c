@@ -46,7 +46,8 @@ static const struct route key_rows[] = {
     {ROUTE(POST, "/kv/mdelete", "", KEYS, LOG, route_kv_mdelete, "Deletes several keys, or none"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEYS), .optional = BODY_CLIENT, .answer = "deleted#"},
     {ROUTE(GET, "/kv", "", KEYS, POLICY, route_kv_scan, "Lists keys in byte order"),
-     .params = PARAM(PREFIX) | PAGES | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(KEYS_ONLY) | READS | PARAM(REMAINING),
+     .params = PARAM(PREFIX) | PAGES | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(KEYS_ONLY) | READS | PARAM(REMAINING) |
+               PARAM(HOLDERS),
      .answer = "entries:Entry[] next", .sends = "410"},
     {ROUTE(DELETE, "/kv", "", KEYS, LOG, route_kv_delete_prefix, "Deletes the keys that have a prefix"),
      .params = PARAM(DELETED_PREFIX) | PARAM(ALL) | PARAM(LIMIT) | WRITES, .unlisted = CONDITIONS,

@@ -111,8 +111,8 @@ local function export_cluster(connection, path, options)
     return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
   end, out, options)
   if options.at and count > 0 and not options.no_flags then
-    arguments.warn("an export with --at omits Consul's flags, because the history does not store them; a saved log "
-      .. "(--from) has them")
+    arguments.warn("an export with --at omits Consul's flags, and the sessions in a history that 0.11.0 has recorded; "
+      .. "a saved log (--from) has both")
   end
   if options.at and ended > 0 then
     arguments.warn(("%d of the keys got ttl_ms %d, because their leases have ended, so they expire right after an "

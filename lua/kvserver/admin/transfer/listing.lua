@@ -51,7 +51,7 @@ function M.download_past(node, prefix, file, at)
   file:write "["
   repeat
     local page <const> = common.expect(node:http():scan {
-      prefix = prefix, after = after, limit = PAGE_KEYS, at = at, remaining = true,
+      prefix = prefix, after = after, limit = PAGE_KEYS, at = at, holders = true,
     })
     local items <const> = {}
     for i, entry in ipairs(page.entries) do
