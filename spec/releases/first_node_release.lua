@@ -49,7 +49,9 @@ describe(("a cluster of %s that has grown from one node"):format(release.VERSION
       local refused <const> = restart_all()
       assert.equal(1, refused.code)
       assert.same({ old, old, old }, programs())
-      local join <const> = json.decode(refused.stderr).message:match "\nn1 is a member .* add %-%-join (.*)"
+      local notice <const>, failure <const> = refused.stderr:match "^(.-)\n(.*)$"
+      assert.matches("the node has version " .. release.VERSION, notice, 1, true)
+      local join <const> = json.decode(failure).message:match "\nn1 is a member .* add %-%-join (.*)"
       assert.equal(at(2) .. "," .. at(3), join)
 
       nodes[1]:kill "sigterm"

@@ -8,18 +8,20 @@ local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local release = require "spec.releases.release"
 local uv = require "luv"
+local version = require "kvserver.version"
 
 -- The commands of these pages need only a new node.
 local HTTP_PAGE <const>, KVCTL_PAGE <const> = "src/manual/http-api.md", "src/manual/kvctl.md"
 local HTTP_REFERENCE <const> = "src/manual/reference/http.md"
 
 -- The other examples need more preparation, which the release's own specs have. Each row has a spec, and a pattern for
--- the titles of its tests that run examples.
+-- the titles of its tests that run examples. `names_version` is a page whose version the spec expects of the program.
 local SPECS <const> = {
-  { "manual/console", "." }, { "manual/configuration", "." }, { "manual/cluster", "." }, { "ctl/watch", "recipes.md" },
+  { "manual/console", ".", names_version = "src/manual/console.md" },
+  { "manual/readme", ".", names_version = "src/manual/benchmarks.md" },
+  { "manual/configuration", "." }, { "manual/cluster", "." }, { "ctl/watch", "recipes.md" },
   { "httpapi/recipes", "." }, { "server/security", "." }, { "server/recovery", "." },
-  { "hooks/hooks", "example" }, { "manual/past", "." }, { "manual/readme", "." }, { "manual/tour", "." },
-  { "manual/transcripts", "." },
+  { "hooks/hooks", "example" }, { "manual/past", "." }, { "manual/tour", "." }, { "manual/transcripts", "." },
 }
 
 -- ---- comparing an output ----
@@ -112,6 +114,15 @@ local function run_spec(path, titles, corrected)
   assert.is_true(#report.successes > 0)
 end
 
+-- Like run_spec, in a copy of the release's tree in which `pattern` is replaced in one page.
+local function run_corrected(path, titles, page, pattern, replacement)
+  local dir <close> = directory.new()
+  release.run { "cp", "--archive", "--symbolic-link", release.ROOT, dir.path .. "/tree" }
+  assert(os.remove(dir.path .. "/tree/" .. page))
+  dir:write("tree/" .. page, (directory.read_file(release.ROOT .. "/" .. page):gsub(pattern, replacement)))
+  run_spec(path, titles, dir.path .. "/tree")
+end
+
 describe("the manual of " .. release.VERSION, function()
   -- The sections after "Keys that expire" show the indices of a node that has skipped this section.
   it("shows the responses of this version", function()
@@ -127,15 +138,15 @@ describe("the manual of " .. release.VERSION, function()
 
   for _, row in ipairs(SPECS) do
     local path <const> = ("spec/%s_spec.lua"):format(row[1])
-    it("has examples that pass its " .. path, function() run_spec(path, row[2]) end)
+    it("has examples that pass its " .. path, function()
+      if not row.names_version then return run_spec(path, row[2]) end
+      run_corrected(path, row[2], row.names_version, release.VERSION:gsub("%.", "%%."), version)
+    end)
   end
 
   -- The transcripts of a page stop at their first difference.
   it("has transcripts of scenarios that differ only in the field `answer`", function()
-    local dir <close>, page <const> = directory.new(), "src/manual/scenarios.md"
-    release.run { "cp", "--archive", "--symbolic-link", release.ROOT, dir.path .. "/tree" }
-    assert(os.remove(dir.path .. "/tree/" .. page))
-    dir:write("tree/" .. page, (directory.read_file(release.ROOT .. "/" .. page):gsub('"answer":"%w+",', "")))
-    run_spec("spec/manual/transcripts_spec.lua", page, dir.path .. "/tree")
+    local page <const> = "src/manual/scenarios.md"
+    run_corrected("spec/manual/transcripts_spec.lua", page, page, '"answer":"%w+",', "")
   end)
 end)
