@@ -124,7 +124,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --   * any request: thread (the task whose connection it uses)
 --   * create_token: body
 --   * increment (POST /kv/add): key, by, min, max, ttl_ms
---   * scan: prefix, after, before, reverse, limit, keys_only, remaining
+--   * scan: prefix, after, before, reverse, limit, keys_only, remaining, holders
 --   * delete_prefix: prefix, limit, all
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease
