@@ -139,13 +139,13 @@ describe("a deployment on separate machines", function()
     wait_for_command(("kvctl get %s --from %s"):format(key, SAVED_LOG))
   end
 
-  -- Runs the manual's commands that match a pattern, with this deployment's directory and the given index.
-  local function run_past(pattern, index)
+  -- Runs the manual's commands that match a pattern, with this deployment's directory, and `entries` to undo.
+  local function run_past(pattern, entries)
     local output
     for _, step in ipairs(BACKUPS:commands()) do
       if step.command:find(pattern) then
         output = run(WORKSTATION, (step.command:gsub("%-%-from saved", "--from " .. SAVED_LOG)
-          :gsub("%-%-at %d+", "--at " .. (index or 0))))
+          :gsub("^kvctl undo %d+", "kvctl undo " .. (entries or ""))))
       end
     end
     return assert(output, pattern)
@@ -160,7 +160,12 @@ describe("a deployment on separate machines", function()
     wait_until_saved "after-deletion"
     for host = 1, 3 do run(host, "systemctl kill --signal KILL kvserver") end
     assert_cluster { 1, 2, 3 }
-    run_past("%.jsonl", tonumber(run_past("^kvctl history .*%-%-from"):match "^%d+") - 1)
+    local first, last
+    for index in run_past("^kvctl history .*%-%-from"):gmatch "\n(%d+) %S+ %S+ delete " do
+      first, last = first or index, index
+    end
+    assert.not_equal(first, last)
+    run_past("^kvctl undo ", ("%s..%s --prefix config/"):format(first, last))
     assert.equal("green 20 25000\n", run(WORKSTATION,
       "echo $(kvctl get config/colour) $(kvctl get config/size) $(kvctl ls config/many/ | wc -l)"))
   end
