@@ -155,8 +155,9 @@ describe("a deployment on separate machines", function()
   local function undo_deletion()
     run(WORKSTATION, [[seq 25000 | sed 's|.*|config/many/&,&|; 1i key,value' | kvctl import -]])
     run_past "^kvctl put config/colour"
+    run_past "^kvctl put config/size 10"
     run_past "^kvctl del "
-    run_past "^kvctl put config/size"
+    run_past "^kvctl put config/size 20"
     wait_until_saved "after-deletion"
     for host = 1, 3 do run(host, "systemctl kill --signal KILL kvserver") end
     assert_cluster { 1, 2, 3 }
@@ -165,7 +166,8 @@ describe("a deployment on separate machines", function()
       first, last = first or index, index
     end
     assert.not_equal(first, last)
-    run_past("^kvctl undo ", ("%s..%s --prefix config/"):format(first, last))
+    local report <const> = run_past("^kvctl undo ", ("%s..%s --prefix config/"):format(first, last))
+    assert.equal("config/size", report:match "\nkept (%S+)")
     assert.equal("green 20 25000\n", run(WORKSTATION,
       "echo $(kvctl get config/colour) $(kvctl get config/size) $(kvctl ls config/many/ | wc -l)"))
   end
