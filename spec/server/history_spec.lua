@@ -4,6 +4,9 @@ local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local etcd = require "spec.support.etcd"
 local http = require "spec.support.http"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 local seeded = require "spec.support.seeded"
@@ -65,9 +68,10 @@ describe("after a clean restart, a node", function()
     end
   end)
 
-  it("knows which of the replaced entries a Consul session held #long", function()
+  it("knows the sessions, flags and TTLs of the replaced entries #long", function()
     local id <const> = c:ask("PUT /v1/session/create", '{"Behavior":"delete","TTL":"1h"}').json.ID
-    assert.equal(200, c:ask("PUT /v1/kv/b/held?acquire=" .. id, "").status)
+    assert.equal(200, c:ask("PUT /v1/kv/b/held?flags=7&acquire=" .. id, "").status)
+    assert.equal(200, c:ask("PUT /kv/b/ttl?raw&ttl=1h", "").status)
     local index <const> = c:put("b/plain", "1")
     assert.equal(200, c:ask("DELETE /kv?prefix=b/").status)
     snapshot(c, 1)
@@ -76,6 +80,8 @@ describe("after a clean restart, a node", function()
     local entries <const> = c:ask("GET /kv?prefix=b/&holders=true&at=" .. index).json.entries
     assert.same({ { behavior = "delete", ttl_ms = 3600000 }, "1" }, { entries[1].session, entries[2].value })
     assert.is_nil(entries[2].session)
+    local whole <const> = c:ask("GET /kv?prefix=b/&whole=true&at=" .. index).json.entries
+    assert.same({ "7", 3600000 }, { whole[1].flags, whole[3].ttl_ms, whole[2].details_unknown })
   end)
 
   it("starts at its snapshot, and says so, if the file is damaged or missing", function()
@@ -193,6 +199,33 @@ describe("the saved history of a real node", function()
     assert(datadir.restore({ data = options.data, listen = closed_port.ADDRESS }, dir.path .. "/backup"))
     dir:write("new/" .. FILE, saved)
     assert.equal(410, watch())
+  end)
+end)
+
+describe("a saved history of version 1", function()
+  it("serves watches and `at`, but no command that needs flags or TTLs, also after it was saved again", function()
+    local dir <close> = directory.new()
+    local tar <const> = { "tar", "-C", dir.path, "-xzf", "spec/server/formats/history-1.tar.gz" }
+    assert.equal(0, process.run({ args = tar, timeout_ms = 60000 }).code)
+    local index <const> = math.tointeger(dir:read "index")
+    closed_port.hold(7301) -- a node with a new address asks at its stored one whether the original still runs
+    for _ = 1, 2 do
+      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/stopped" }
+      local function run(...) return kvctl.run({ endpoints = node:url() }, ...) end
+      local events <const> = json.decode(node:ask("GET /watch?prefix=old/&previous=true&after=" .. index).body).events
+      local deletion <const>, at <const> = events[1], "--at=" .. index
+      assert.equal("2", deletion.changes[1].previous.value)
+      assert.equal(86400000, deletion.changes[2].previous.session.ttl_ms)
+      assert.equal('{"key":"same","value":"4","flags":8}\n', run("export", "same", at).stdout)
+      assert.equal("flagged=2\nheld=1\nleased=3\n",
+        run("export", "old/", at, "--strip-prefix", "--format=env", "--no-ttl", "--no-flags").stdout)
+      for _, words in ipairs { { "export", at, "--no-ttl" }, { "undo", tostring(deletion.index), "--partial" } } do
+        local refused <const> = run(table.unpack(words))
+        assert.same({ 1, "" }, { refused.code, refused.stdout })
+        assert.matches("--from", refused.stderr, 1, true)
+      end
+      node.server:stop()
+    end
   end)
 end)
 

@@ -1,12 +1,12 @@
 /* The numbers in both rings are varints:
  *   a change          4 * key length + kind, previous_at, [versions, value length,] key, [value]   [..]: only a put
- *   a previous entry  versions, modified - created, value length, value, [0, holder]          [..]: only a held key
+ *   a previous entry  versions, modified - created, value length, value, [0, details]         [..]: unless all are 0
+ *   details           holder, flags, ttl_ms; up to the index `details_start`, only the holder
  *   versions          created, writes, lease
  * A lease is mostly granted shortly before or after its key is created, so only the bits in which it differs from a
  * lease of that command are stored: 1 + 2 * these bits, plus 1 for a further lease (types/command.h). 0: no lease.
- * The 0 before a holder cannot begin the next entry, because `created` is at least 1. Entries are found by their
- * offsets, so versions that know no holders pass over them. Other changes of this encoding need a new
- * HISTORY_FILE_VERSION. */
+ * The 0 before the details cannot begin the next entry, because `created` is at least 1. A change of this encoding
+ * needs a new HISTORY_FILE_VERSION. */
 #include "kvsm/history.h"
 
 #include <stdlib.h>
@@ -25,6 +25,7 @@ struct history {
   struct key_filter filter; /* of `changes` */
   uint64_t previous_bytes;  /* what the current command has added to `previous`, even if it did not fit */
   uint64_t last;
+  uint64_t details_start;  /* the previous entries of later commands have all details */
   uint64_t snapshot_start; /* where the history has started after the last snapshot */
   struct kvmap *deletions; /* owned; of this snapshot; NULL: there was none */
 };
@@ -65,10 +66,14 @@ static uint8_t *store_versions(uint8_t *at, uint64_t created, uint64_t writes, u
 
 static void add_previous(struct history *history, const struct entry *entry) {
   const struct key_versions *versions = &entry->versions;
-  uint8_t head[HEAD_BYTES_MAX], tail[1 + VARINT_BYTES_MAX], *tail_end = tail;
+  const struct key_details *details = &entry->details;
+  uint8_t head[HEAD_BYTES_MAX], tail[1 + 3 * VARINT_BYTES_MAX], *tail_end = tail;
   uint8_t *at = store_versions(head, versions->created, versions->writes, versions->lease);
   at = varint_store(varint_store(at, versions->modified - versions->created), entry->value.len);
-  if (versions->holder.exists) tail_end = varint_store(varint_store(tail, 0), key_holder_encode(versions->holder));
+  if (details->holder.exists || details->flags != 0 || details->ttl_ms != 0) {
+    tail_end = varint_store(varint_store(tail, 0), key_holder_encode(details->holder));
+    tail_end = varint_store(varint_store(tail_end, details->flags), details->ttl_ms);
+  }
   const size_t head_bytes = (size_t)(at - head), tail_bytes = (size_t)(tail_end - tail);
   ring_add(&history->previous, bytes_make(head, head_bytes), entry->value, bytes_make(tail, tail_bytes));
   history->previous_bytes += head_bytes + entry->value.len + tail_bytes;
@@ -102,6 +107,7 @@ void history_commit(struct history *history, uint64_t index) {
 void history_restart(struct history *history, uint64_t last_change, uint64_t index, struct kvmap *deletions) {
   history->last = index;
   history->previous_bytes = 0;
+  history->details_start = 0;
   ring_restart(&history->changes, last_change);
   ring_restart(&history->previous, last_change);
   key_filter_clear(&history->filter);
@@ -116,6 +122,14 @@ void history_set_deletions(struct history *history, struct kvmap *deletions) {
 
 struct ring *history_ring(struct history *history, bool of_previous) {
   return of_previous ? &history->previous : &history->changes;
+}
+
+uint64_t history_details_start(const struct history *history) {
+  return history->details_start;
+}
+
+void history_set_details_start(struct history *history, uint64_t index) {
+  history->details_start = index;
 }
 
 void history_fill_filter(struct history *history) {
@@ -216,7 +230,12 @@ bool history_previous(const struct history *history, uint64_t index, const struc
   take_versions(&rest, &versions->created, &versions->writes, &versions->lease);
   versions->modified = versions->created + take_number(&rest);
   CHECK(bytes_take_sized(&rest, &out->value));
-  if (rest.len > 0 && take_number(&rest) == 0) versions->holder = key_holder_decode(take_number(&rest));
+  out->details.are_unknown = index <= history->details_start;
+  if (rest.len == 0 || take_number(&rest) != 0) return true;
+  out->details.holder = key_holder_decode(take_number(&rest));
+  if (out->details.are_unknown) return true;
+  out->details.flags = take_number(&rest);
+  out->details.ttl_ms = take_number(&rest);
   return true;
 }
 

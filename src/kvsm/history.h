@@ -53,6 +53,9 @@ void history_restart(struct history *history, uint64_t last_change, uint64_t ind
 /* ---- for kvsm/history_copy.c ---- */
 
 struct ring *history_ring(struct history *history, bool of_previous); /* borrowed */
+/* The previous entries of the commands up to this index lack their details (types/entry.h); 0: none does. */
+uint64_t history_details_start(const struct history *history);
+void history_set_details_start(struct history *history, uint64_t index);
 /* Prepares history_skip for the records that were copied into the rings of an empty history. */
 void history_fill_filter(struct history *history);
 /* Notes that the history starts at a snapshot with these deletions. Takes `deletions`. */

@@ -1,4 +1,5 @@
 /* All numbers have 8 bytes, little endian. A copy has these parts:
+ *   history_details_start  unless the copy is of version 1, in which no previous entry has its details
  *   the changes            start, then for each record: index, length, bytes; then 0
  *   the previous entries   the same
  *   the deletions          1 if the history starts at a snapshot, then for each range: length, key, length, value;
@@ -52,6 +53,7 @@ enum status history_copy_write(struct kvsm *sm, uint64_t index, kvsm_sink *sink,
   struct output output = {sink, context, STATUS_OK};
   const struct kvmap *deletions = history_deletions_at_start(history);
   struct kvmap_cursor cursor;
+  put_number(&output, history_details_start(history));
   put_ring(&output, history_ring(history, false), index);
   put_ring(&output, history_ring(history, true), index);
   put_number(&output, deletions != NULL);
@@ -119,11 +121,13 @@ static struct kvmap *take_deletions(struct input *input) {
   return deletions;
 }
 
-bool history_copy_read(struct kvsm *sm, history_source *source, void *context) {
+bool history_copy_read(struct kvsm *sm, uint64_t version, history_source *source, void *context) {
   struct history *history = sm->state->history;
   struct ring *changes = history_ring(history, false), *previous = history_ring(history, true);
   struct input input = {.source = source, .context = context};
   const uint64_t last_change = history_start(history);
+  const uint64_t details_start = version == 1 ? history_last(history) : take_number(&input);
+  history_set_details_start(history, details_start);
   const uint64_t start = take_ring(&input, changes, last_change);
   take_ring(&input, previous, last_change);
   struct kvmap *deletions = take_deletions(&input);

@@ -15,7 +15,7 @@ enum status history_copy_write(struct kvsm *sm, uint64_t index, kvsm_sink *sink,
 typedef struct bytes history_source(void *context, size_t bytes_max);
 /* Fills the history of a state that was just loaded from the snapshot of the copy. If the copy is larger than the
  * history, its oldest changes are dropped on the way. Returns false, and leaves the history empty, if the copy is
- * incomplete. */
-bool history_copy_read(struct kvsm *sm, history_source *source, void *context);
+ * incomplete. `version` is that of its file. */
+bool history_copy_read(struct kvsm *sm, uint64_t version, history_source *source, void *context);
 
 #endif

@@ -52,6 +52,12 @@ void kvsm_keep_history(struct kvsm *sm, uint64_t bytes_max) {
   mutex_unlock(&sm->mutex);
 }
 
+void kvsm_observe(struct kvsm *sm, struct kvsm_observer observer) {
+  mutex_lock(&sm->mutex);
+  sm->state->observer = observer;
+  mutex_unlock(&sm->mutex);
+}
+
 const struct history *kvsm_history(struct kvsm *sm) {
   mutex_lock(&sm->mutex);
   const struct history *history = sm->state->history;

@@ -91,7 +91,7 @@ bool leases_find_emptied(struct leases *leases, uint64_t *id);
 /* Removes the key from its lease, if it has one. `is_deleted` is false if the key is being overwritten. */
 void leases_detach(struct leases *leases, struct bytes key, bool is_deleted);
 /* Detaches up to `keys_max` keys from an existing lease, in byte order. If no key is left, removes the lease and
- * returns true. `visit` borrows each key after it was detached, and must not use the leases. */
+ * returns true. `visit` borrows each key after it was detached, and may only call leases_find. */
 typedef void leases_visit(void *context, struct bytes key);
 bool leases_end(struct leases *leases, uint64_t id, uint64_t keys_max, leases_visit *visit, void *context);
 /* leases_seek_key moves the cursor to the lease's first key that is greater than `after`. `keys` is a snapshot of

@@ -157,12 +157,14 @@ static struct key_holder decode_holder(struct bytes record) {
   return (struct key_holder){.exists = true, .deletes_keys = session.deletes_keys, .ttl_ms = (uint32_t)session.ttl_ms};
 }
 
-struct key_holder sessions_holder(const struct sessions *sessions, struct bytes key) {
+struct key_details sessions_details(const struct sessions *sessions, struct bytes key) {
+  if (kvmap_count(sessions->maps[SESSIONS_MARKS]) == 0) return (struct key_details){0};
+  const struct key_marks marks = sessions_marks(sessions, key);
+  struct key_details details = {.flags = marks.flags};
   struct bytes record;
-  if (kvmap_count(sessions->maps[SESSIONS_KEYS]) == 0) return (struct key_holder){0};
-  const struct session_id id = sessions_marks(sessions, key).holder;
-  return kvmap_get(sessions->maps[SESSIONS_BY_ID], id_bytes(&id), &record) ? decode_holder(record)
-                                                                           : (struct key_holder){0};
+  if (session_id_is_set(marks.holder) && kvmap_get(sessions->maps[SESSIONS_BY_ID], id_bytes(&marks.holder), &record))
+    details.holder = decode_holder(record);
+  return details;
 }
 
 /* Encodes a key of SESSIONS_KEYS in the scratch buffer. */
@@ -230,12 +232,14 @@ struct key_marks sessions_snapshot_marks(const struct sessions_snapshot *snapsho
   return marks != NULL && kvmap_snapshot_get(marks, key, &encoded) ? decode_marks(encoded) : (struct key_marks){0};
 }
 
-struct key_holder sessions_snapshot_holder(const struct sessions_snapshot *snapshot, struct bytes key) {
-  const struct session_id id = sessions_snapshot_marks(snapshot, key).holder;
+struct key_details sessions_snapshot_details(const struct sessions_snapshot *snapshot, struct bytes key) {
+  const struct key_marks marks = sessions_snapshot_marks(snapshot, key);
+  struct key_details details = {.flags = marks.flags};
   struct bytes record;
-  if (!session_id_is_set(id)) return (struct key_holder){0};
-  CHECK(kvmap_snapshot_get(snapshot->maps[SESSIONS_BY_ID], id_bytes(&id), &record));
-  return decode_holder(record);
+  if (!session_id_is_set(marks.holder)) return details;
+  CHECK(kvmap_snapshot_get(snapshot->maps[SESSIONS_BY_ID], id_bytes(&marks.holder), &record));
+  details.holder = decode_holder(record);
+  return details;
 }
 
 void sessions_snapshot_seek(const struct sessions_snapshot *snapshot, enum session_map map, struct bytes first,

@@ -61,7 +61,8 @@ void sessions_remove(struct sessions *sessions, struct session_id id);
 bool sessions_first_key(const struct sessions *sessions, struct session_id id, struct bytes *key);
 
 struct key_marks sessions_marks(const struct sessions *sessions, struct bytes key);
-struct key_holder sessions_holder(const struct sessions *sessions, struct bytes key);
+/* Returns the flags and the holder of a key. The other details are 0. */
+struct key_details sessions_details(const struct sessions *sessions, struct bytes key);
 /* Replaces the marks of a key. The holder must exist, if there is one. */
 void sessions_set_marks(struct sessions *sessions, struct bytes key, struct key_marks marks);
 /* Removes the marks of a key that is written or deleted. A written key keeps its holder. */
@@ -92,7 +93,7 @@ struct sessions_snapshot {
 struct sessions_snapshot sessions_snapshot_take(struct sessions *sessions);
 void sessions_snapshot_release(struct sessions *sessions, const struct sessions_snapshot *snapshot);
 struct key_marks sessions_snapshot_marks(const struct sessions_snapshot *snapshot, struct bytes key);
-struct key_holder sessions_snapshot_holder(const struct sessions_snapshot *snapshot, struct bytes key);
+struct key_details sessions_snapshot_details(const struct sessions_snapshot *snapshot, struct bytes key);
 /* Moves the cursor to the first entry of a map whose key is not less than `first`. */
 void sessions_snapshot_seek(const struct sessions_snapshot *snapshot, enum session_map map, struct bytes first,
                             struct kvmap_cursor *cursor);

@@ -11,7 +11,7 @@
 #include "kvsm/history_copy.h"
 
 enum {
-  HISTORY_FILE_VERSION = 1,
+  HISTORY_FILE_VERSION = 2,
   LENGTH_BYTES = 4,
   NUMBER_BYTES = 8,
   HEAD_BYTES = 4 * NUMBER_BYTES,
@@ -33,10 +33,11 @@ struct blocks {
   struct bytes unread;             /* for reading: the rest of `block` */
 };
 
-static struct bytes encode_head(struct kvsm *sm, struct snapshot_mark snapshot, uint8_t out[HEAD_BYTES]) {
+static struct bytes encode_head(struct kvsm *sm, uint64_t version, struct snapshot_mark snapshot,
+                                uint8_t out[HEAD_BYTES]) {
   struct members members;
   kvsm_members(sm, &members);
-  const uint64_t numbers[] = {HISTORY_FILE_VERSION, members.cluster, snapshot.index, snapshot.term};
+  const uint64_t numbers[] = {version, members.cluster, snapshot.index, snapshot.term};
   for (size_t i = 0; i < HEAD_BYTES / NUMBER_BYTES; i++)
     le_store(out + i * NUMBER_BYTES, numbers[i], NUMBER_BYTES);
   return bytes_make(out, HEAD_BYTES);
@@ -90,7 +91,7 @@ void history_file_save(struct disk *disk, struct kvsm *sm, struct snapshot_mark 
   /* The file is optional, so it leaves room for a snapshot, and for the log. */
   blocks.bytes_max = free_bytes > needed_bytes ? (free_bytes - needed_bytes) / 2 : 0;
   buffer_append_le(&blocks.block, 0, LENGTH_BYTES);
-  buffer_append_bytes(&blocks.block, encode_head(sm, snapshot, (uint8_t[HEAD_BYTES]){0}));
+  buffer_append_bytes(&blocks.block, encode_head(sm, HISTORY_FILE_VERSION, snapshot, (uint8_t[HEAD_BYTES]){0}));
   if (status == STATUS_OK) status = disk->ops->open(disk, HISTORY_FILE_NAME, DISK_CREATE, &blocks.file, &blocks.why);
   if (status == STATUS_OK) status = write_block(&blocks);
   if (status == STATUS_OK) status = history_copy_write(sm, snapshot.index, add_bytes, &blocks);
@@ -139,9 +140,10 @@ static struct bytes next_bytes(void *context, size_t bytes_max) {
 static const char *load(struct blocks *blocks, struct kvsm *sm, struct snapshot_mark snapshot) {
   struct bytes head = next_bytes(blocks, SIZE_MAX);
   if (head.len == 0) return blocks->why.text;
-  if (!bytes_equal(head, encode_head(sm, snapshot, (uint8_t[HEAD_BYTES]){0})))
-    return HISTORY_FILE_NAME " belongs to another snapshot, cluster or version";
-  return history_copy_read(sm, next_bytes, blocks) ? NULL : blocks->why.text;
+  for (uint64_t version = 1; version <= HISTORY_FILE_VERSION; version++)
+    if (bytes_equal(head, encode_head(sm, version, snapshot, (uint8_t[HEAD_BYTES]){0})))
+      return history_copy_read(sm, version, next_bytes, blocks) ? NULL : blocks->why.text;
+  return HISTORY_FILE_NAME " belongs to another snapshot, cluster or version";
 }
 
 void history_file_load(struct disk *disk, struct kvsm *sm, struct snapshot_mark snapshot) {

@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 
-/* What a reader of the past learns about the Consul session that held a key. The session itself may have ended. */
+/* What a reader learns about the Consul session that holds or held a key. The session itself may have ended. */
 struct key_holder {
   bool exists;
   bool deletes_keys; /* this and `ttl_ms` are as in struct session (types/consul.h) */
@@ -27,8 +27,22 @@ struct key_versions {
   uint64_t writes;
   uint64_t lease;         /* the lease of the key; 0: none */
   uint64_t expires_in_ms; /* the time from the last OP_TIME until the lease ends; 0 without a lease */
-  /* Only set in previous entries (kvsm/history.h), and by a walk with `reads_holders` (kvsm/overlay.h). */
+};
+
+/* The part of a key in a lease that has guests (kvsm/leases.h). */
+enum lease_role {
+  LEASE_ROLE_NONE,
+  LEASE_ROLE_OWNER, /* deleting this key also deletes the guests */
+  LEASE_ROLE_GUEST
+};
+
+/* What else a client needs to write a key again as it is or was. Each field costs a further search of the state. */
+struct key_details {
+  uint64_t flags;  /* Consul's flags */
+  uint64_t ttl_ms; /* the whole TTL of the lease; 0 without a lease */
   struct key_holder holder;
+  enum lease_role lease_role; /* the history does not record it */
+  bool are_unknown;           /* the entry comes from a history file of version 1, which has at most the holder */
 };
 
 /* The versions of a key that does not exist are 0. */
@@ -36,6 +50,7 @@ struct entry {
   struct bytes key;
   struct bytes value;
   struct key_versions versions;
+  struct key_details details; /* only in previous entries (kvsm/history.h), and on request (kvsm/overlay.h) */
 };
 
 #endif

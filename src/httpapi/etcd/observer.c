@@ -33,7 +33,8 @@ static enum http_next fail(struct observer *observer, enum err_code code, const 
 /* ---- sending an entry ---- */
 
 static struct entry entry_of(const struct observer *observer) {
-  return (struct entry){buffer_view(&observer->search.found), buffer_view(&observer->value), observer->sent};
+  return (struct entry){
+      .key = buffer_view(&observer->search.found), .value = buffer_view(&observer->value), .versions = observer->sent};
 }
 
 static enum http_next continue_entry(struct observer *observer, struct buffer *out) {

@@ -168,7 +168,7 @@ static bool is_near(const struct route *route, const struct guard *guard, const 
 
 /* These names mean nothing outside of their own routes. */
 #define LOCAL_PARAMS                                                                                                   \
-  (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(ALL) | PARAM(REMAINING) | PARAM(HOLDERS))
+  (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(ALL) | PARAM(REMAINING) | PARAM(HOLDERS) | PARAM(WHOLE))
 
 /* Returns the name of this API that the client probably means; NULL if there is none. */
 static const char *find_meant(const struct request *request, const struct stem *stem) {

@@ -172,6 +172,10 @@ static bool read_holders(struct request *request) {
   return read_bool(request, PARAM_HOLDERS, &request->params.holders);
 }
 
+static bool read_whole(struct request *request) {
+  return read_bool(request, PARAM_WHOLE, &request->params.whole);
+}
+
 static bool read_previous(struct request *request) {
   return read_bool(request, PARAM_PREVIOUS, &request->params.previous);
 }
@@ -455,6 +459,9 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_REMAINING] = {"remaining", "?", read_remaining,
                          .help = "With at: adds the time that the lease of each entry has left now, as expires_in_ms"},
     [PARAM_HOLDERS] = {"holders", "?", read_holders, .help = "With at: adds the session that held each entry"},
+    [PARAM_WHOLE] = {"whole", "?", read_whole,
+                     .help = "Adds the flags, the TTL and the session of each entry. A listing without limit then has "
+                             "all keys in one response"},
     [PARAM_RAW] = {"raw", "?", read_raw, .help = "The body is the value itself, without JSON"},
     [PARAM_REDIRECTED] = {"redirected", "?", NULL, .help = "Another member has redirected the request"},
     [PARAM_FORWARD] = {"forward", "?", read_forward,

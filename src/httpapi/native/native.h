@@ -26,8 +26,8 @@ static inline struct native *native_of(const struct httpapi *api) {
   return api_dialect_state(api, &native_dialect);
 }
 
-/* Appends the field `session` of an entry of the past, if a session held the key. */
-void entry_append_holder(struct key_holder holder, struct buffer *out);
+/* Appends the field `session` of an entry, if it has one; with `is_whole`, also its other details. */
+void entry_append_details(const struct key_details *details, bool is_whole, struct buffer *out);
 /* Appends the fields that follow the value of an entry, and closes its object. */
 void entry_append_end(const struct key_versions *versions, bool omits_expiry, struct buffer *out);
 

@@ -6,10 +6,10 @@
  * A response can lose its view (calls/held_views.h):
  *   - A listing ends early, and its `next` says where the client can continue.
  *   - A response with a single value continues from a copy of the value's remaining bytes.
- *   - An unfinished mget fails, and its connection is reset.
+ *   - An unfinished mget fails, and its connection is reset. So does a listing that promises all keys.
  *
  * A read with `at` is always sent in pieces. They are empty until the view is rewound (past.h), so the status can
- * still change. */
+ * still change. If the past of a listing of all keys needs much memory, it is rewound page by page. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/calls/held_views.h"
@@ -17,11 +17,13 @@
 #include "httpapi/native/past.h"
 #include "types/json.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 
 enum {
   KEY_WORK_BYTES = 128, /* the cost of looking up a key, as a number of bytes read */
   RUN_KEYS = 2048,      /* number of keys of an mget that are sorted at a time */
+  UNCUT_OVERLAYS = 4,   /* this many listings of all keys can have overlays that are not cut into pages */
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
@@ -36,6 +38,8 @@ struct read_call {
   struct page page;      /* GET /kv */
   bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms, too */
   bool wants_holders;    /* GET /kv: entries of the past have the field `session` */
+  bool is_whole;         /* entries have all their details */
+  bool lists_all;        /* GET /kv: the response does not end with the page */
 };
 
 /* A response that is built in pieces. */
@@ -56,11 +60,13 @@ struct pieces {
   bool is_text;                 /* the current value is written as text; false: in Base64 */
   struct bytes value;           /* the part of the value that is not written yet */
   struct key_versions versions; /* versions of the key; they follow the value unless `created` is 0 */
-  struct buffer kept;           /* after lose_view: a copy of the bytes that `value` points to */
-  struct buffer first;          /* the first piece, if lose_view had to build it early */
+  struct key_details details;
+  struct buffer kept;  /* after lose_view: a copy of the bytes that `value` points to */
+  struct buffer first; /* the first piece, if lose_view had to build it early */
 
   struct past *past; /* owned; NULL without `at`, and after lose_view */
   bool is_rewinding;
+  struct buffer past_bound; /* where the range of `past` continues after the previous page; empty: it is the first */
   /* Optional. Runs when the view is rewound. Returns HTTP_NEXT_LAST if it has appended the whole body. */
   enum http_next (*on_rewound)(struct pieces *pieces, struct buffer *out);
 
@@ -74,6 +80,8 @@ struct pieces {
   struct buffer binary; /* struct bytes: keys whose values are not UTF-8 */
   bool in_binary;       /* the values of the keys in `binary` are being written */
 };
+
+static const struct overlay no_overlay;
 
 /* ---- values ---- */
 
@@ -91,12 +99,20 @@ static bool find_value(const struct pieces *pieces, struct bytes key, struct byt
   return true;
 }
 
-void entry_append_holder(struct key_holder holder, struct buffer *out) {
-  if (!holder.exists) return;
-  buffer_append_text(out, holder.deletes_keys ? ",\"session\":{\"behavior\":\"delete\",\"ttl_ms\":"
-                                              : ",\"session\":{\"behavior\":\"release\",\"ttl_ms\":");
-  buffer_append_u64_decimal(out, holder.ttl_ms);
-  buffer_append_byte(out, '}');
+void entry_append_details(const struct key_details *details, bool is_whole, struct buffer *out) {
+  if (details->holder.exists) {
+    buffer_append_text(out, details->holder.deletes_keys ? ",\"session\":{\"behavior\":\"delete\",\"ttl_ms\":"
+                                                         : ",\"session\":{\"behavior\":\"release\",\"ttl_ms\":");
+    buffer_append_u64_decimal(out, details->holder.ttl_ms);
+    buffer_append_byte(out, '}');
+  }
+  if (!is_whole) return;
+  /* Flags are a string, because many JSON parsers round numbers above 2^53. */
+  if (details->flags != 0) buffer_append_format(out, ",\"flags\":\"%" PRIu64 "\"", details->flags);
+  if (details->ttl_ms != 0) buffer_append_format(out, ",\"ttl_ms\":%" PRIu64, details->ttl_ms);
+  if (details->lease_role == LEASE_ROLE_OWNER) buffer_append_text(out, ",\"lease_role\":\"owner\"");
+  if (details->lease_role == LEASE_ROLE_GUEST) buffer_append_text(out, ",\"lease_role\":\"guest\"");
+  if (details->are_unknown) buffer_append_text(out, ",\"details_unknown\":true");
 }
 
 void entry_append_end(const struct key_versions *versions, bool omits_expiry, struct buffer *out) {
@@ -117,7 +133,7 @@ void entry_append_end(const struct key_versions *versions, bool omits_expiry, st
 
 static void end_entry(struct pieces *pieces, struct buffer *out) {
   const struct read_call *read = &pieces->read;
-  if (read->wants_holders) entry_append_holder(pieces->versions.holder, out);
+  if (read->wants_holders || read->is_whole) entry_append_details(&pieces->details, read->is_whole, out);
   entry_append_end(&pieces->versions, read->is_past && !read->wants_remaining, out);
 }
 
@@ -169,7 +185,8 @@ static enum http_next make_piece(struct pieces *pieces, struct buffer *out) {
   if (pieces->start != NULL) buffer_append_text(out, pieces->start);
   pieces->start = NULL;
   const size_t piece_bytes = http_exchange_piece_bytes(pieces->exchange);
-  while (next == HTTP_NEXT_MORE && out->len < piece_bytes && pieces->work_bytes < API_STEP_BYTES) {
+  while (next == HTTP_NEXT_MORE && out->len < piece_bytes && pieces->work_bytes < API_STEP_BYTES &&
+         !pieces->is_rewinding) {
     if (pieces->in_value)
       write_value(pieces, piece_bytes, out);
     else
@@ -183,6 +200,7 @@ static void free_buffers(struct pieces *pieces) {
   buffer_deinit(&pieces->kept);
   buffer_deinit(&pieces->first);
   buffer_deinit(&pieces->last_key);
+  buffer_deinit(&pieces->past_bound);
   buffer_deinit(&pieces->keys);
   buffer_deinit(&pieces->binary);
 }
@@ -199,7 +217,11 @@ static enum http_next rewind_piece(struct pieces *pieces, struct buffer *out) {
       past_name_keys(pieces->past, (const void *)pieces->keys.data, count);
     return HTTP_NEXT_MORE;
   }
-  switch (pieces->past != NULL ? past_step(pieces->past, &pieces->work_bytes) : REWIND_NO_MEMORY) {
+  const enum rewind_progress progress =
+      pieces->past != NULL ? past_step(pieces->past, &pieces->work_bytes) : REWIND_NO_MEMORY;
+  const bool has_begun = pieces->past_bound.len > 0;
+  if (has_begun && progress != REWIND_MORE && progress != REWIND_DONE) return HTTP_NEXT_FAILED;
+  switch (progress) {
   case REWIND_MORE:
     return HTTP_NEXT_MORE;
   case REWIND_COMPACTED:
@@ -214,7 +236,7 @@ static enum http_next rewind_piece(struct pieces *pieces, struct buffer *out) {
     break;
   }
   pieces->is_rewinding = false;
-  http_exchange_add_headers(pieces->exchange, api_headers(pieces->api, pieces->read.at, ""));
+  if (!has_begun) http_exchange_add_headers(pieces->exchange, api_headers(pieces->api, pieces->read.at, ""));
   if (pieces->on_rewound != NULL && pieces->on_rewound(pieces, out) == HTTP_NEXT_LAST) return HTTP_NEXT_LAST;
   return make_piece(pieces, out);
 }
@@ -277,12 +299,18 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
                        keep_pieces(call, pieces)); /* the stream starts over with the first piece */
 }
 
+static void begin_rewinding(struct pieces *pieces, struct key_range range) {
+  pieces->is_rewinding = true;
+  pieces->past = past_create(pieces->api, pieces->held.view, pieces->read.at, range);
+  pieces->past->page = pieces->read.page;
+  /* Each further page reads the history again, and needs it for longer. So a small overlay covers the whole range. */
+  if (pieces->read.lists_all) pieces->past->search_at_bytes = pieces->api->read_memory.share->max / UNCUT_OVERLAYS;
+}
+
 /* Like respond, for a read with `at`. `wants` is that of struct rewind, and gets the pieces. */
 static void respond_from_past(struct call *call, const struct pieces *pieces, bool (*wants)(void *, struct bytes)) {
   struct pieces *kept = keep_pieces(call, pieces);
-  kept->is_rewinding = true;
-  kept->past = past_create(call->api, kept->held.view, kept->read.at, kept->read.range);
-  kept->past->page = kept->read.page;
+  begin_rewinding(kept, kept->read.range);
   kept->past->rewind.wants = wants;
   kept->past->rewind.context = kept;
   http_exchange_stream(call->exchange, 200, API_JSON, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN, &source_of_pieces,
@@ -296,6 +324,7 @@ static void read_keys(struct call *call, const struct request *request) {
   struct read_call *read = CALL_DATA(call, struct read_call);
   read->is_past = (params->present & PARAM(AT)) != 0;
   read->at = params->at;
+  read->is_whole = params->whole;
   if (params->min_index == 0 && !read->is_past) call->read.need.age_ms_max = GATE_ANY_AGE_MS;
   bool is_behind = read->is_past && read->at > history_last(gate_history(call->api->dkv));
   call_read(call, is_behind ? READ_POLICY_READINDEX : params->policy);
@@ -414,33 +443,64 @@ void route_kv_get(struct request *request) {
 
 /* ---- GET /kv ---- */
 
-static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
-  struct entry entry;
-  if (pieces->held.view == NULL && pieces->written == 0) return HTTP_NEXT_FAILED; /* there is no key for `next` */
-  enum key_walk_step step = pieces->held.view != NULL ? key_walk_next(&pieces->walk, &entry) : WALK_END;
-  if (step == WALK_SKIPPED) {
-    pieces->work_bytes += KEY_WORK_BYTES;
-    return HTTP_NEXT_MORE;
-  }
-  if (step == WALK_END || !page_add(&pieces->read.page, &entry)) {
-    bool more = pieces->held.view == NULL || step == WALK_FOUND;
-    buffer_append_text(out, "],\"next\":");
-    json_write_key(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
-    buffer_append_byte(out, '}');
-    return HTTP_NEXT_LAST;
-  }
+#define LIST_START "{\"ok\":true,\"entries\":["
+
+/* Writes an entry of a list up to its value. */
+static void begin_entry(struct pieces *pieces, const struct entry *entry, struct buffer *out) {
   buffer_append_text(out, pieces->written++ == 0 ? "{\"key\":" : ",{\"key\":");
-  json_write_key(out, entry.key);
-  pieces->versions = entry.versions;
-  if (pieces->read.wants_remaining && entry.versions.lease > 0 && entry.versions.expires_in_ms == 0)
-    pieces->versions.expires_in_ms = kvsm_view_lease_rest_ms(pieces->held.view, entry.versions.lease); /* rewound */
+  json_write_key(out, entry->key);
+  pieces->versions = entry->versions;
+  pieces->details = entry->details;
+  if (pieces->read.wants_remaining && entry->versions.lease > 0 && entry->versions.expires_in_ms == 0)
+    pieces->versions.expires_in_ms = kvsm_view_lease_rest_ms(pieces->held.view, entry->versions.lease); /* rewound */
   if (pieces->read.page.keys_only) {
     pieces->work_bytes += KEY_WORK_BYTES;
     end_entry(pieces, out);
   } else {
     buffer_append_byte(out, ',');
-    begin_value_field(pieces, entry.value, out);
+    begin_value_field(pieces, entry->value, out);
   }
+}
+
+/* Rewinds the keys behind the last one that was written. */
+static void begin_next_page(struct pieces *pieces) {
+  struct key_range rest = pieces->read.range;
+  past_destroy(pieces->past);
+  buffer_clear(&pieces->past_bound);
+  buffer_append_bytes(&pieces->past_bound, buffer_view(&pieces->last_key));
+  if (pieces->read.page.is_descending) {
+    rest.end = buffer_view(&pieces->past_bound);
+  } else {
+    buffer_append_byte(&pieces->past_bound, '\0');
+    rest.first = buffer_view(&pieces->past_bound);
+  }
+  pieces->read.page.count = pieces->read.page.bytes = 0;
+  begin_rewinding(pieces, rest);
+}
+
+static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
+  const bool lists_all = pieces->read.lists_all;
+  struct entry entry;
+  if (pieces->held.view == NULL && (lists_all || pieces->written == 0)) return HTTP_NEXT_FAILED; /* no key for `next` */
+  enum key_walk_step step = pieces->held.view != NULL ? key_walk_next(&pieces->walk, &entry) : WALK_END;
+  if (step == WALK_SKIPPED) {
+    pieces->work_bytes += KEY_WORK_BYTES;
+    return HTTP_NEXT_MORE;
+  }
+  const bool has_pages = !lists_all || (pieces->past != NULL && pieces->past->cut.len > 0);
+  const bool is_full = step == WALK_FOUND && has_pages && !page_add(&pieces->read.page, &entry);
+  if (is_full && lists_all) {
+    begin_next_page(pieces);
+    return HTTP_NEXT_MORE;
+  }
+  if (step == WALK_END || is_full) {
+    bool more = pieces->held.view == NULL || is_full;
+    buffer_append_text(out, "],\"next\":");
+    json_write_key(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
+    buffer_append_byte(out, '}');
+    return HTTP_NEXT_LAST;
+  }
+  begin_entry(pieces, &entry, out);
   buffer_clear(&pieces->last_key);
   buffer_append_bytes(&pieces->last_key, entry.key);
   return HTTP_NEXT_MORE;
@@ -450,18 +510,18 @@ static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out)
   (void)out;
   key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range,
                  pieces->read.page.is_descending);
-  pieces->walk.reads_holders = pieces->read.wants_holders;
+  pieces->walk.reads_details = pieces->read.wants_holders || pieces->read.is_whole;
   return HTTP_NEXT_MORE;
 }
 
 static void finish_scan(struct call *call, struct gate_state *state) {
-  static const struct overlay no_overlay;
-  struct pieces pieces = pieces_of(call, state, "{\"ok\":true,\"entries\":[", next_entry);
+  struct pieces pieces = pieces_of(call, state, LIST_START, next_entry);
   if (pieces.read.is_past) {
     pieces.on_rewound = begin_past_scan;
     respond_from_past(call, &pieces, NULL);
   } else {
     key_walk_begin(&pieces.walk, pieces.held.view, &no_overlay, pieces.read.range, pieces.read.page.is_descending);
+    pieces.walk.reads_details = pieces.read.is_whole;
     respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.held.view), ""));
   }
 }
@@ -470,11 +530,15 @@ void route_kv_scan(struct request *request) {
   const struct params *params = &request->params;
   struct call *call = call_begin_read(request, request->permit, finish_scan);
   struct key_range range = key_walk_range(params->key, params->after, params->before, &call->kept);
-  *CALL_DATA(call, struct read_call) = (struct read_call){
-      .range = range,
-      .wants_remaining = params->remaining,
-      .wants_holders = params->holders,
-      .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only, .is_descending = params->reverse}};
+  const bool lists_all = params->whole && (params->present & PARAM(LIMIT)) == 0;
+  *CALL_DATA(call, struct read_call) =
+      (struct read_call){.range = range,
+                         .lists_all = lists_all,
+                         .wants_remaining = params->remaining,
+                         .wants_holders = params->holders,
+                         .page = {.limit = lists_all ? SCAN_LIMIT_MAX : (size_t)params->limit,
+                                  .keys_only = params->keys_only,
+                                  .is_descending = params->reverse}};
   read_keys(call, request);
 }
 
@@ -536,12 +600,23 @@ static enum http_next next_binary(struct pieces *pieces, struct buffer *out) {
   return HTTP_NEXT_MORE;
 }
 
+static enum http_next begin_whole_entry(struct pieces *pieces, struct bytes key, struct buffer *out) {
+  struct entry entry;
+  if (overlay_get_whole(pieces->past != NULL ? &pieces->past->overlay : &no_overlay, pieces->held.view, key, &entry))
+    begin_entry(pieces, &entry, out);
+  return HTTP_NEXT_MORE;
+}
+
 static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
-  struct bytes key, value;
+  struct bytes key = {0}, value;
   if (pieces->in_binary) return next_binary(pieces, out);
   if (pieces->items.len > 0) {
     sort_run(pieces);
   } else if (!next_key(pieces, &key)) {
+    if (pieces->read.is_whole) {
+      buffer_append_text(out, "]}");
+      return HTTP_NEXT_LAST;
+    }
     buffer_append_text(out, pieces->binary.len == 0 ? "}}" : "},\"values_base64\":{");
     pieces->in_binary = true;
     pieces->written = 0;
@@ -550,6 +625,7 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
     pieces->previous_key = key;
     pieces->work_bytes += KEY_WORK_BYTES;
     if (pieces->held.view == NULL) return HTTP_NEXT_FAILED;
+    if (pieces->read.is_whole) return begin_whole_entry(pieces, key, out);
     if (!find_value(pieces, key, &value)) return HTTP_NEXT_MORE;
     pieces->work_bytes += value.len;
     if (utf8_valid(value))
@@ -571,7 +647,8 @@ static bool is_requested(void *context, struct bytes key) {
 }
 
 static void finish_mget(struct call *call, struct gate_state *state) {
-  struct pieces pieces = pieces_of(call, state, "{\"ok\":true,\"values\":{", next_found);
+  const char *start = CALL_DATA(call, struct read_call)->is_whole ? LIST_START : "{\"ok\":true,\"values\":{";
+  struct pieces pieces = pieces_of(call, state, start, next_found);
   pieces.items = buffer_view(&call->kept);
   if (pieces.read.is_past)
     respond_from_past(call, &pieces, is_requested);

@@ -35,6 +35,7 @@ struct watch_params {
   bool is_stream;
   bool has_after;
   bool wants_previous;
+  bool is_whole; /* the previous entries have all details */
   uint64_t after;
   uint64_t wait_ms; /* the longest time without an event */
 };
@@ -118,7 +119,7 @@ static bool write_previous(struct watch *watch, uint64_t index, const struct cha
   if (!watch->place.in_previous) write_key(watch, ",\"previous\":{", change->key, out);
   watch->place.in_previous = !write_value(watch, previous.value, out);
   if (watch->place.in_previous) return false;
-  entry_append_holder(previous.versions.holder, out);
+  entry_append_details(&previous.details, watch->params.is_whole, out);
   entry_append_end(&previous.versions, true, out);
   return true;
 }
@@ -297,12 +298,17 @@ static void finish_watch(struct call *call, struct gate_state *state) {
 void route_watch(struct request *request) {
   const struct params *params = &request->params;
   enum read_policy policy = params->policy;
+  if (params->whole && !params->previous) {
+    request_refuse(request, ERR_BAD_REQUEST, "whole: applies only to the previous entries; add previous=true");
+    return;
+  }
   struct call *call = call_begin_read(request, request->permit, finish_watch);
   struct watch_params *watch = CALL_DATA(call, struct watch_params);
   *watch = (struct watch_params){.is_prefix = (params->present & PARAM(WATCHED_PREFIX)) != 0,
                                  .is_stream = params->is_stream,
                                  .has_after = (params->present & PARAM(AFTER_INDEX)) != 0,
                                  .wants_previous = params->previous,
+                                 .is_whole = params->whole,
                                  .after = params->after_index,
                                  .wait_ms = params->is_stream ? PROGRESS_MS_DEFAULT : WATCH_MS_DEFAULT};
   if ((params->present & PARAM(WAIT)) != 0) watch->wait_ms = params->wait_ms;

@@ -10,7 +10,6 @@ static void forget_key(struct kvsm_state *state, struct bytes key, struct bytes 
   struct entry previous = {.key = key};
   previous.value = key_versions_split(stored, &previous.versions);
   previous.versions.lease = lease;
-  previous.versions.holder = sessions_holder(&state->sessions, key);
   kvsm_record_change(state, &(struct change){.kind = kind, .key = key}, &previous);
   sessions_reset_marks(&state->sessions, key, true);
 }

@@ -96,7 +96,7 @@ void kvmap_snapshot_seek_end(const struct kvmap_snapshot *snapshot, struct key_r
 bool kvmap_find(const struct kvmap *map, struct bytes key, struct kvmap_cursor *cursor, struct bytes *value);
 /* Stores `head` followed by `value` as the value of the key. So the caller can prepend up to KVMAP_HEAD_BYTES_MAX bytes
  * to a long value without copying the value first. Returns the stored value, borrowed until the map changes. */
-enum { KVMAP_HEAD_BYTES_MAX = 36 };
+enum { KVMAP_HEAD_BYTES_MAX = 64 };
 struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct bytes key, struct bytes head,
                           struct bytes value);
 void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor); /* the key must exist */

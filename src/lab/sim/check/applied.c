@@ -158,8 +158,9 @@ static bool apply_changes(struct sim_check *check, const struct history *history
   for (struct change change; change_next(&changes, &change);) {
     uint64_t *part = sim_table_at(&check->keys, hash128_of(change.key, 0).low | 1);
     if (history_previous(history, index, &change, &entry) && entry_hash(&check->scratch, &entry) != *part) return false;
-    entry = (struct entry){
-        change.key, change.value, {.created = change.created, .modified = index, .writes = change.writes}};
+    entry = (struct entry){.key = change.key,
+                           .value = change.value,
+                           .versions = {.created = change.created, .modified = index, .writes = change.writes}};
     check->keys_digest -= *part;
     *part = entry_hash(&check->scratch, &entry);
     check->keys_digest += *part;
