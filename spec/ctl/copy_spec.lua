@@ -1,5 +1,6 @@
 -- Tests the admin commands kv.copy and kv.move on clusters in this process. interrupted_spec.lua adds faults.
 local commands = require "kvserver.admin.commands"
+local plan = require "kvserver.admin.transfer.plan"
 local report = require "kvserver.admin.commands.report"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
@@ -8,6 +9,7 @@ local wait_until = require "spec.support.wait_until"
 local world = require("spec.support.transfer_world").open
 
 local PREFIX <const>, OVERWRITE <const> = { prefix = true }, { prefix = true, overwrite = true }
+local PRUNE <const> = { prefix = true, prune = true }
 local FLAGS_MAX <const> = "18446744073709551615"
 
 local function versions(w, prefix)
@@ -18,7 +20,9 @@ local function versions(w, prefix)
   return count
 end
 
+-- A job with all of these keys is one transaction only if they are at most 64.
 local function fill(w, count, value)
+  plan.ATOMIC_STEPS_MAX = 64
   for i = 1, count do w:run("kv.put", ("a/%03d"):format(i), value or tostring(i)) end
 end
 
@@ -36,6 +40,38 @@ describe("kv.copy and kv.move", function()
       ab = "other", ["b/"] = "", ['b/"\t\n'] = "\xff\0", ["b/\0%FF"] = "ü",
       ["\0%FE"] = "", ["\0%FE%22%09%0A"] = "\xff\0", ["\0%FE%FF"] = "ü",
     }, w:keys())
+  end)
+
+  it("refuse names that would come out garbled, but change a separator", function()
+    local w <close> = world()
+    w:run("kv.mput", { app = "0", ["app/a"] = "1", ["user:1"] = "2", ["webb/x"] = "3" })
+    w:assert_fails("only one of the prefixes", "kv.move", "app/", "süd", PREFIX)
+    w:assert_fails("only one of the prefixes", "kv.copy", "app", "web/", PREFIX)
+    w:assert_fails("give the whole name", "kv.move", "app/a", "web/")
+    w:assert_fails('both "app/a" and "webb/x"', "kv.copy", "app", "web", { prefix = true, prune = true })
+    w:run("kv.move", "user:", "user/", PREFIX)
+    w:run("kv.copy", "app", "web", PREFIX)
+    w:run("kv.put", "apple", "4")
+    w:assert_fails('both "app/a" and "apple"', "kv.move", "app", "site", PREFIX)
+    assert.same({ web = "0", ["web/a"] = "1", ["user/1"] = "2" }, w:run("kv.mget", { "web", "web/a", "user/1" }))
+  end)
+
+  it("promote a prefix in one entry with prune, after a preview of the values, and undo reverts it", function()
+    local w <close> = world()
+    local before <const> = {
+      ["s/a"] = "new", ["s/b"] = "1", ["s/c"] = "2", ["p/a"] = "old", ["p/b"] = "1", ["p/d"] = "3",
+    }
+    local last <const> = w:run("kv.mput", before).index
+    local preview <const> = w:run("kv.copy", "s/", "p/", { prefix = true, prune = true, dry_run = true, diff = true })
+    assert.equal("would change p/a = new (was old)\nwould add p/c = 2\nwould remove p/d (was 3)\n",
+      report.diff_lines(preview))
+    w:assert_fails("no key begins with", "kv.copy", "typo/", "p/", PRUNE)
+    w:assert_fails("needs --prefix", "kv.copy", "s/a", "p/a", { prune = true })
+    assert.same({ keys = 3, added = 1, changed = 1, removed = 1, kept = {} }, w:run("kv.copy", "s/", "p/", PRUNE))
+    assert.same({ last + 1, "a=new\nb=1\nc=2\n" },
+      { w:last_index(), w:export { prefix = "p/", strip_prefix = true, format = "env" } })
+    w:run("kv.undo", last + 1)
+    assert.same(before, w:keys())
   end)
 
   it("count as reads only in a dry run", function()
@@ -58,7 +94,7 @@ describe("kv.copy and kv.move #long", function()
     for _, name in ipairs { "kv.copy", "kv.move" } do
       local w <close> = world()
       local index <const> = w:run("kv.mput", { a1 = "1", a2 = "2", a3 = "3", b2 = "2", b3 = "x", b4 = "4" }).index
-      w:assert_fails('"b3" already has another value', name, "a", "b", PREFIX)
+      w:assert_fails('a target already has another value: "b3"; to', name, "a", "b", PREFIX)
       local result <const> = w:run(name, "a", "b", OVERWRITE)
       assert.same({ 1, 1 }, { result.added, result.changed })
       assert.same({ b1 = "1", b2 = "2", b3 = "3", b4 = "4" }, w:run("kv.mget", { "b1", "b2", "b3", "b4" }))
@@ -123,29 +159,33 @@ describe("kv.copy and kv.move #long", function()
     assert.equal(3, w:run("kv.move", "a/", "c/", PREFIX).added)
   end)
 
-  it("change the flags of a target with the same value only if they must, or may overwrite it", function()
+  it("give a target with the same value the flags of its source, but replace its own only with overwrite", function()
     for _, name in ipairs { "kv.copy", "kv.move" } do
-      for overwrite, flags in pairs { [false] = "7", [true] = "0" } do
-        local w <close> = world()
-        w:run("kv.put", "a", "1")
-        w:put_flagged("b", "1", 7)
-        w:run(name, "a", "b", { overwrite = overwrite })
-        assert.equal(flags, w:flags "b")
-      end
+      local w <close> = world()
+      w:run("kv.mput", { a = "1", d = "1" })
+      w:put_flagged("b", "1", 7)
+      w:put_flagged("c", "1", 8)
+      w:assert_fails("with other flags", name, "a", "b")
+      w:run(name, "a", "b", { overwrite = true })
+      w:run(name, "c", "d")
+      assert.same({ "0", "8" }, { w:flags "b", w:flags "d" })
     end
   end)
 
-  it("report a conflict with a key that is as before again", function()
-    local w <close> = world()
+  it("try again after a conflict with a key that is as before again, but not for ever", function()
+    local w <close>, conflicts = world(), math.huge
     fill(w, 2)
     w:intercept(function(_, send, body)
-      if not (body and body:find '^{"if"') then return send() end
+      if not (body and body:find '^{"if"') or conflicts == 0 then return send() end
+      conflicts = conflicts - 1
       w:run("kv.put", "b/001", "brief")
       local response <const> = send()
       w:run("kv.delete", "b/001")
       return response
     end)
-    w:assert_fails("has changed a key meanwhile, so nothing was written", "kv.move", "a/", "b/", PREFIX)
+    w:assert_fails("keeps creating and deleting", "kv.move", "a/", "b/", PREFIX)
+    conflicts = 2
+    assert.equal(2, w:run("kv.move", "a/", "b/", PREFIX).removed)
   end)
 
   it("do not take the write of another client for their own after a lost response", function()
@@ -157,21 +197,21 @@ describe("kv.copy and kv.move #long", function()
         w:put_flagged("b", other[1], other[2])
         return send(), true
       end)
-      assert.matches('has changed "b" meanwhile', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
+      assert.matches('has changed a key meanwhile: "b"', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
     end
   end)
 
-  it("write up to 64 keys at one index, also with flags", function()
+  it("write 64 keys at one index, or 42 with flags", function()
     for _, has_flags in ipairs { false, true } do
       local w <close> = world()
       spool.BLOCK_BYTES = 100
-      fill(w, 64)
-      if has_flags then w:put_flagged("a/064", "v", FLAGS_MAX) end
+      fill(w, has_flags and 42 or 64)
+      if has_flags then w:put_flagged("a/042", "v", FLAGS_MAX) end
       w:run("kv.copy", "a/", "b/", PREFIX)
       w:run("kv.move", "a/", "c/", PREFIX)
       assert.same({ 0, 1, 1 }, { versions(w, "a/"), versions(w, "b/"), versions(w, "c/") })
       local flags <const> = has_flags and FLAGS_MAX or "0"
-      assert.same({ flags, flags, "0" }, { w:flags "b/064", w:flags "c/064", w:flags "c/001" })
+      assert.same({ flags, flags, "0" }, { w:flags "b/042", w:flags "c/042", w:flags "c/001" })
     end
   end)
 
@@ -203,7 +243,7 @@ describe("kv.copy and kv.move #long", function()
       function(w) w:run("kv.delete", "a/002") end,
       function(w) w:run("kv.put", "b/002", "new") end,
     }
-    for _, count in ipairs { 3, 70 } do
+    for _, count in ipairs { 3, 50, 70 } do
       for _, has_flags in ipairs { false, true } do
         for _, change in ipairs(changes) do
           local w <close> = world()
@@ -215,9 +255,10 @@ describe("kv.copy and kv.move #long", function()
             changed = w:run("kv.mget", { "a/002", "b/002" })
           end)
           local _, why <const> = pcall(w.run, w, "kv.move", "a/", "b/", PREFIX)
-          assert.matches(count == 3 and "nothing was written" or "1 of 70 keys are not done", tostring(why))
+          local is_atomic <const> = count <= (has_flags and 42 or 64)
+          assert.matches(is_atomic and "nothing was written" or "1 of " .. count .. " keys are not", tostring(why))
           assert.same(changed, w:run("kv.mget", { "a/002", "b/002" }))
-          assert.equal(count == 3, w:run("kv.get", "a/003") ~= nil)
+          assert.equal(is_atomic, w:run("kv.get", "a/003") ~= nil)
         end
       end
     end
@@ -238,6 +279,40 @@ describe("kv.copy and kv.move #long", function()
 end)
 
 describe("kv.copy #long", function()
+  it("takes a target with the value as done only if both keys expire, or neither", function()
+    local w <close> = world()
+    w:run("kv.put", "permanent", "1")
+    for _, key in ipairs { "a", "b" } do w:run("kv.put", key, "1", { ttl = "1h" }) end
+    w:hold("held?", { TTL = "60s", Behavior = "delete" })
+    assert.equal(0, w:run("kv.copy", "a", "b").changed)
+    w:assert_fails("only one of the two keys expires", "kv.copy", "permanent", "b")
+    w:assert_fails("only one of the two keys expires", "kv.copy", "b", "permanent")
+    w:assert_fails("a Consul session holds", "kv.copy", "permanent", "held", { overwrite = true })
+    w:run("kv.copy", "permanent", "b", { overwrite = true })
+    assert.is_nil(w.node:http():get("b").lease)
+  end)
+
+  it("writes nothing if a source is written or created meanwhile", function()
+    for _, key in ipairs { "s/a", "s/b" } do
+      local w <close> = world()
+      w:run("kv.mput", { ["s/a"] = "1", ["p/b"] = "2" })
+      w:before_write(function() w:run("kv.put", key, "other") end)
+      assert.matches("nothing was written", tostring(select(2, pcall(w.run, w, "kv.copy", "s/", "p/", PRUNE))))
+      assert.same({ ["p/b"] = "2" }, w:run("kv.mget", { "p/a", "p/b" }))
+    end
+  end)
+
+  it("prunes no key together with the owner of its lease", function()
+    local w <close> = world()
+    w:run("kv.put", "s/guest", "1", { ttl = "1h" })
+    local lease <const> = w:run("kv.put", "p/owner", "1", { ttl = "1h" }).lease
+    for _, key in ipairs { "p/guest", "outside" } do w:run("kv.put", key, "1", { lease = lease }) end
+    w:assert_fails('outside the prefix: "outside"', "kv.copy", "s/", "p/", PRUNE)
+    w:run("kv.delete", "outside")
+    w:run("kv.copy", "s/", "p/", PRUNE)
+    assert.same({ ["s/guest"] = "1", ["p/guest"] = "1" }, w:keys())
+  end)
+
   it("gives a copy the remaining time on a lease of its own", function()
     local w <close> = world()
     local lease <const> = w:run("kv.put", "a/1", "1", { ttl = "10s" }).lease
@@ -271,7 +346,7 @@ describe("kv.copy #long", function()
     w:run("kv.put", "a", "1", { ttl = "1s" })
     wait_until(function() return w.node:http():get("a").expires_in_ms < 500 end) -- less than the shortest TTL
     w:before_write(function() task.sleep(3000) end)
-    assert.matches('has changed "a" meanwhile', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
+    assert.matches('expired .*: "a"', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
     assert.same({}, w:keys())
   end)
 end)
@@ -312,8 +387,8 @@ describe("kv.move #long", function()
     local w <close> = world()
     fill(w, 70)
     w:hold("a/lock?", {})
-    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/", "b/", PREFIX)
-    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/lock", "b")
-    w:assert_fails('"a/lock": a Consul session', "kv.move", "a/001", "a/lock", { overwrite = true })
+    w:assert_fails('session holds a key: "a/lock"', "kv.move", "a/", "b/", PREFIX)
+    w:assert_fails('session holds a key: "a/lock"', "kv.move", "a/lock", "b")
+    w:assert_fails('session holds a key: "a/lock"', "kv.move", "a/001", "a/lock", { overwrite = true })
   end)
 end)

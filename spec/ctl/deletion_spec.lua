@@ -1,7 +1,21 @@
--- Tests that kvctl and the console delete all keys only if they are told to.
+-- Tests the preview of a deletion, and that kvctl and the console delete all keys only if they are told to.
 local console = require "spec.support.console"
 local http = require "spec.support.http"
 local kvctl = require "spec.support.kvctl"
+
+describe("the preview of a deletion", function()
+  it("also lists the keys that end with the lease of a deleted key", function()
+    local node <close> = http.node()
+    local function preview(...) return kvctl.run({ endpoints = node:url() }, "del", "--dry-run", ...).stdout end
+    local lease <const> = node:ask("PUT /kv/s/owner?ttl=1h", '{"value":"1"}').body:match '"lease":(%d+)'
+    for _, key in ipairs { "order", "s/guest" } do
+      node:ask(("PUT /kv/%s?lease=%s"):format(key, lease), '{"value":""}')
+    end
+    assert.equal("s/guest\ns/owner\norder\n", preview("--prefix", "s/"))
+    assert.equal("s/owner\norder\ns/guest\n", preview "s/owner")
+    assert.equal("s/guest\n", preview "s/guest")
+  end)
+end)
 
 describe("the deletion of an empty prefix", function()
   it("needs --all in kvctl", function()

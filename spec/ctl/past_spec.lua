@@ -47,24 +47,22 @@ describe("kvctl", function()
     end
   end)
 
-  it("exports several pages of the past, with the shortest TTL for a lease that has ended #long", function()
+  it("exports many keys of the past, with the whole TTL of a lease that has ended #long", function()
     local entries <const> = { { key = "ttl", value = "", ttl_ms = 3600000 } }
     for i = 2, 10001 do entries[i] = { key = "k" .. i, value = "" } end
     local index <const>, before <const> = c:mput(entries).index, output "export"
     assert(c:delete_prefix("k").ok and c:delete("ttl").ok)
     local result <const> = run("export --at " .. index)
-    assert.is_true(before:gsub('"ttl_ms":%d+', '"ttl_ms":500') == result.stdout)
-    assert.matches("1 of the keys got ttl_ms 500.* %-%-from.* %-%-no%-ttl", result.stderr)
+    assert.is_true(before:gsub('"ttl_ms":%d+', '"ttl_ms":3600000') == result.stdout)
+    assert.equal("", result.stderr)
   end)
 
-  it("exports the past without flags, also if the key has changed", function()
+  it("exports the past with its flags, also if the key has changed", function()
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=7", { body = "1" }).status)
     local line <const> = "export --at " .. c:get("a").modified
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=8", { body = "2" }).status)
     local result <const> = run(line)
-    assert.same({ 0, '{"key":"a","value":"1"}\n' }, { result.code, result.stdout })
-    assert.matches("omits Consul's flags", result.stderr)
-    assert.equal("", run(line .. " --no-flags").stderr)
+    assert.same({ 0, '{"key":"a","value":"1","flags":7}\n', "" }, { result.code, result.stdout, result.stderr })
   end)
 
   it("exports a key of a backup with the whole TTL of its lease #long", function()

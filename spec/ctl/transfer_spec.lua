@@ -1,6 +1,6 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
 local link = require "kvserver.admin.transfer.link"
-local listing = require "kvserver.admin.transfer.listing"
+local plan = require "kvserver.admin.transfer.plan"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
@@ -13,56 +13,33 @@ local function lines(count, prefix)
 end
 
 describe("the TTL in an export", function()
-  it("is the remaining time for a token that only reads, also at an index, and if the node omits it there", function()
+  it("is the remaining time, and at an index the whole TTL, also for a token that only reads", function()
     local w <close> = world { tokens = true }
     w:use_token("writer", { a = "rw" })
     w:import "key,value,ttl_ms\na,1,600000\n"
+    local index <const> = w:last_index()
     w:use_token("reader", { a = "r" })
     task.sleep(500)
-    for _ = 1, 2 do
-      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a", at = w:last_index(), no_flags = true })
-      assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a" })
-      w:intercept(function(path, send) return send((path:gsub("&remaining=true", ""))) end)
-    end
+    assert.matches('"ttl_ms":599%d%d%d}', w:export { prefix = "a" })
+    assert.matches('"ttl_ms":600000}', w:export { prefix = "a", at = index })
     assert.same({}, w.warnings)
   end)
 
-  it("is the whole TTL at an index, also for more than one page of leases #long", function()
+  it("is that of an earlier lease, whether the key was written again, deleted, or has expired", function()
     local w <close> = world()
-    w:import((lines(1001):gsub("}", ',"ttl_ms":600000}')))
-    task.sleep(500)
-    assert.equal(1001, select(2, w:export { at = w:last_index() }:gsub('"ttl_ms":600000}', "")))
-  end)
-
-  it("needs the history only if a key can have a lease, and is never dropped for its lack", function()
-    local w <close> = world()
-    w:import "a=1\n"
-    task.sleep(500)
-    local download <const>, ttl_ms = listing.download, nil
-    finally(function() listing.download = download end)
-    function listing.download(...)
-      assert(w.node:http():put("b", "1", { ttl_ms = ttl_ms }).ok)
-      local index <const>, moment <const> = download(...)
-      assert(w.node:http():delete("b").ok)
-      task.sleep(500)
-      return index, moment
-    end
-    w:intercept(function(path, send)
-      if not path:find "&at=" then return send() end
-      return { status = 410, headers = {}, body = '{"ok":false,"err_code":"compacted","err_msg":"too old"}' }
-    end)
-    assert.equal("a=1\n", w:export { prefix = "a", format = "env" })
-    ttl_ms = 600000
-    assert.matches("history was too short", tostring(select(2, pcall(w.export, w, { prefix = "b" }))))
+    w:import "key,value,ttl_ms\ndeleted,1,600000\nexpired,1,1000\nrenewed,1,700000\n"
+    local index <const> = w:last_index()
+    w:run("kv.put", "renewed", "2", { ttl = "1h" })
+    w:run("kv.delete", "deleted")
+    task.sleep(3000)
+    assert.equal("key,value,ttl_ms\ndeleted,1,600000\nexpired,1,1000\nrenewed,1,700000\n",
+      w:export { at = index, format = "csv" })
   end)
 
   it("is that of a session that deletes the key", function()
     local w <close> = world { tokens = true }
     w:use_token("writer", { k = "rw" })
     w:import "k=1\n"
-    local requests <const> = w:record_requests()
-    w:export { prefix = "k" }
-    assert.is_nil(table.concat(requests):find "session")
     w:hold("k1?", { TTL = "1m30s", Behavior = "delete" })
     w:hold("k2?", { TTL = "60s" })
     assert.equal("key,value,ttl_ms\nk,1,\nk1,1,90000\nk2,1,\n", w:export { prefix = "k", format = "csv" })
@@ -72,7 +49,7 @@ describe("the TTL in an export", function()
     assert.error_matches(function() w:export { prefix = "k4" } end, "which has no TTL; pass %-%-no%-ttl")
     assert.same({ "k4=1\n", {} }, { w:export { prefix = "k4", format = "env", no_ttl = true }, w.warnings })
     w:use_token("reader", { k = "r" })
-    assert.error_matches(function() w:export { prefix = "k1" } end, "may not see; .* pass %-%-no%-ttl")
+    assert.matches('"ttl_ms":90000}', w:export { prefix = "k1" })
   end)
 
   it("is that of the session that held the key at an earlier index #long", function()
@@ -96,15 +73,9 @@ describe("an import that keeps existing keys", function()
   it("needs few requests if another client creates most of them meanwhile", function()
     for _, ending in ipairs { "}", ',"flags":7}' } do
       local w <close> = world()
-      local download <const> = listing.download
-      local _ <close> = setmetatable({}, { __close = function() listing.download = download end })
-      function listing.download(node, prefix, file)
-        local index <const>, moment <const> = download(node, prefix, file)
-        if prefix == "z" then
-          w:import((lines(20):gsub("}", ending):gsub('"value":"1"', '"value_base64":"/w=="')))
-        end
-        return index, moment
-      end
+      w:before_write(function()
+        w:import((lines(20):gsub("}", ending):gsub('"value":"1"', '"value_base64":"/w=="')))
+      end)
       local text <const>, before <const> = (lines(20) .. lines(1, "y") .. '{"key":"z","value":""}'), w:last_index()
       assert.same({ "y00001", "z" }, w:import(text:gsub("}", ending), { keep_existing = true }).added)
       assert.is_true(w:last_index() - before < 6)
@@ -157,19 +128,6 @@ describe("import and export", function()
     assert.equal("a=1\nb=2\nc=3\n", w:export { format = "env", no_ttl = true, no_flags = true })
     w:import(w:export { prefix = "b" }, { no_ttl = true })
     assert.same({ '{"key":"b","value":"2"}\n', {} }, { w:export { prefix = "b" }, w.warnings })
-  end)
-
-  it("keep a key expiring whose lease ends while the export runs", function()
-    local w <close> = world()
-    w:import "key,value,ttl_ms\na,1,600000\nb,2,600000\n"
-    local download <const> = listing.download
-    finally(function() listing.download = download end)
-    function listing.download(...)
-      local index <const>, moment <const> = download(...)
-      assert(w.node:http():delete("a").ok and w.node:http():put("b", "3").ok)
-      return index, moment
-    end
-    assert.equal("key,value,ttl_ms\na,1,500\nb,2,500\n", w:export { format = "csv" })
   end)
 
   it("leave out the empty key that marks the stripped folder", function()
@@ -253,13 +211,7 @@ describe("an import", function()
     assert.same({ "b", "c", "d", "e", "f" }, w:import(text, { keep_existing = true, dry_run = true }).added)
     w:assert_refused(text, "expected either prune or keep_existing",
       { keep_existing = true, prune = true, prefix = "p" })
-    local download <const> = listing.download
-    finally(function() listing.download = download end)
-    function listing.download(node, prefix, file)
-      local index <const>, moment <const> = download(node, prefix, file)
-      if prefix == "f" then assert(w.node:http():mput({ b = "other", d = "other" }).ok) end
-      return index, moment
-    end
+    w:before_write(function() w:run("kv.mput", { b = "other", d = "other" }) end)
     assert.same({ keys = 6, format = "csv", added = { "c", "e", "f" }, changed = {}, removed = {} },
       w:import(text, { keep_existing = true }))
     assert.matches("^key,value,flags,ttl_ms\na,old,,\nb,other,,\nc,3,,%d+\nd,other,,\ne,5,7,\nf,6,,\n$",
@@ -354,7 +306,7 @@ describe("a dry run", function()
     local requests <const> = w:record_requests()
     assert.equal(600, #w:import(lines(600, "größe/") .. lines(1, "z"), { dry_run = true }).added)
     assert.is_true(#requests < 20, #requests)
-    assert.is_nil(table.concat(requests, " "):find "/v1/kv/[o?]")
+    assert.is_nil(table.concat(requests, " "):find "prefix=[o&]")
   end)
 
   it("needs no more rights than the import", function()
@@ -382,6 +334,63 @@ describe("pruning", function()
     local last <const> = w:last_index()
     assert.same({ keys = 52, format = "jsonl", added = {}, changed = {}, removed = {} }, w:import(text, PRUNE))
     assert.same({ last, {} }, { w:last_index(), w.warnings })
+  end)
+
+  it("is one log entry for 64 new and 64 removed keys, also with flags", function()
+    for _, ending in ipairs { "}", ',"flags":7}' } do
+      local w <close> = world()
+      w:import(lines(64, "old"), PRUNE)
+      local last <const> = w:last_index()
+      w:import(lines(64, "new"):gsub("}", ending), PRUNE)
+      assert.same({ last + 1, (lines(64, "p/new"):gsub("}", ending)) }, { w:last_index(), w:export() })
+    end
+  end)
+
+  it("loses no concurrent write, and removes nothing after a conflict", function()
+    for steps_max, b in pairs { [128] = "1", [0] = "2" } do
+      for _, key in ipairs { "p/a", "p/new" } do
+        local w <close> = world()
+        w:import("a=1\nb=1\nold=1\n", PRUNE)
+        plan.ATOMIC_STEPS_MAX = steps_max
+        w:before_write(function() w:run("kv.put", key, "other") end)
+        local _, why <const> = pcall(w.import, w, "a=2\nb=2\nnew=2\n", PRUNE)
+        assert.matches(('changed a key meanwhile: "%s"'):format(key), tostring(why))
+        assert.same({ [key] = "other", ["p/b"] = b, ["p/old"] = "1" }, w:run("kv.mget", { key, "p/b", "p/old" }))
+      end
+    end
+  end)
+
+  it("does not remove a key that is written meanwhile, and accepts one that is deleted meanwhile", function()
+    local w <close> = world()
+    w:import("a=1\nold=1\n", PRUNE)
+    w:before_write(function() w:run("kv.put", "p/old", "other") end)
+    assert.matches("nothing was written", tostring(select(2, pcall(w.import, w, "a=2\n", PRUNE))))
+    assert.same({ ["p/a"] = "1", ["p/old"] = "other" }, w:keys())
+    w:before_write(function() w:run("kv.delete", "p/old") end)
+    w:import("a=2\n", PRUNE)
+    assert.same({ ["p/a"] = "2" }, w:keys())
+  end)
+
+  it("writes nothing if a removal would end the lease of a key outside the prefix", function()
+    local w <close> = world()
+    local lease <const> = w:run("kv.put", "p/owner", "1", { ttl = "1h" }).lease
+    for _, key in ipairs { "p/a", "p/z", "outside" } do w:run("kv.put", key, "1", { lease = lease }) end
+    w:assert_refused("a=1\n", 'delete a key outside the prefix: "outside"', PRUNE)
+    w:run("kv.put", "outside", "1")
+    plan.ATOMIC_STEPS_MAX, spool.BLOCK_BYTES = 0, 1
+    assert.same({ "p/owner", "p/z" }, w:import("a=1\n", PRUNE).removed)
+    assert.same({ outside = "1", ["p/a"] = "1" }, w:keys())
+  end)
+
+  it("shows the old and new values with diff", function()
+    local w <close> = world()
+    w:import("a=1\nold=2\nsame=3\n", PRUNE)
+    local options <const> = { prefix = "p/", prune = true, dry_run = true, diff = true }
+    assert.same({
+      { change = "change", key = "p/a", value = "4", previous = "1" }, { change = "add", key = "p/new", value = "5" },
+      { change = "remove", key = "p/old", previous = "2" },
+    }, w:import("a=4\nnew=5\nsame=3\n", options).diff)
+    assert.error_matches(function() w:import("a=4\n", { diff = true }) end, "needs %-%-dry%-run")
   end)
 
   it("refuses a missing prefix, an empty or cut file, and an export that still has the prefix", function()
@@ -413,9 +422,27 @@ describe("pruning", function()
     local w <close> = world { tokens = true }
     w:use_token("writer", { ["p/"] = "w" })
     w:import "p/a=1\np/b=1\n"
-    w:assert_refused("a=2\n", "403", PRUNE)
+    w:assert_refused("a=2\n", "forbidden", PRUNE)
     w:use_token("app", { ["p/"] = "r", ["p/a"] = "rw" })
     w:assert_refused("a=2\n", 'forbidden: the token may not remove the key "p/b"', PRUNE)
+  end)
+end)
+
+describe("at a node without `whole`", function()
+  it("the commands write nothing and name the upgrade, except for a plain import", function()
+    local w <close> = world()
+    local index <const> = w:run("kv.put", "a/1", "1").index
+    w:intercept(function(path, send)
+      local response <const> = send((path:gsub("whole=", "wholy=")))
+      response.body = response.body:gsub("wholy", "whole")
+      return response
+    end)
+    w:assert_refused("1=2\n", "upgrade the cluster", { prefix = "a/", prune = true })
+    w:assert_fails("upgrade the cluster", "export", w.dir.path .. "/out")
+    w:assert_fails("upgrade the cluster", "kv.copy", "a/", "b/", { prefix = true })
+    w:assert_fails("upgrade the cluster", "kv.move", "a/1", "b")
+    w:assert_fails("upgrade the cluster", "kv.undo", index)
+    assert.equal(1, w:import("b=1\n").keys)
   end)
 end)
 

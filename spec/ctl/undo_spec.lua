@@ -1,12 +1,15 @@
 -- Tests the admin command kv.undo on clusters in this process. interrupted_spec.lua adds faults.
 local catalog = require "kvserver.admin.saved_log.catalog"
 local follow = require "kvserver.admin.saved_log.follow"
+local plan = require "kvserver.admin.transfer.plan"
 local saved_log = require "spec.support.saved_log"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 local world = require("spec.support.transfer_world").open
+
+local PARTIAL <const> = { partial = true }
 
 -- Saves the log while `act` runs. Returns the directory.
 local function save(w, act)
@@ -38,16 +41,87 @@ describe("kv.undo", function()
     assert.same({ { change = "change", key = "twice" } }, w:run("kv.undo", range, { prefix = "t", dry_run = true }))
     assert.same(before, w:keys())
     local kept <const> = { "again", "later", "rewritten" }
-    assert.same({ keys = 10, added = 3, changed = 2, removed = 1, kept = kept }, w:run("kv.undo", range))
+    w:assert_fails('a key has changed since: "again", "later", "rewritten"; to undo', "kv.undo", range)
+    w:assert_fails("prefix: empty", "kv.undo", range, { prefix = "", partial = true })
+    assert.same({ keys = 10, added = 3, changed = 2, removed = 1, kept = kept }, w:run("kv.undo", range, PARTIAL))
     assert.same({
       changed = "1", deleted = "\xff", empty = "", twice = "1", ["\0%FF"] = "1", same = "1",
       later = "2", rewritten = "4", other = "4",
     }, w:keys())
-    assert.same({ keys = 10, added = 0, changed = 0, removed = 0, kept = kept }, w:run("kv.undo", range))
+    assert.same({ keys = 10, added = 0, changed = 0, removed = 0, kept = kept }, w:run("kv.undo", range, PARTIAL))
+  end)
+
+  it("keeps the only copy of a moved value, if its source is written again or outside the prefix", function()
+    local w <close> = world()
+    w:run("kv.mput", { ["a/1"] = "real", ["a/2"] = "other" })
+    local first <const> = w:last_index() + 1
+    for _, name in ipairs { "1", "2" } do w:run("kv.move", "a/" .. name, "b/" .. name) end
+    w:assert_fails("only copy of a moved value", "kv.undo", first, { prefix = "b/" })
+    w:run("kv.put", "a/1", "default")
+    assert.same({ "a/1", "b/1" }, w:run("kv.undo", first .. ".." .. first + 1, PARTIAL).kept)
+    assert.same({ ["a/1"] = "default", ["b/1"] = "real", ["a/2"] = "other" }, w:keys())
+    w:run("kv.put", "a/1", "real")
+    w:run("kv.undo", first, { prefix = "b/" })
+    assert.same({ ["a/1"] = "real", ["a/2"] = "other" }, w:keys())
   end)
 end)
 
 describe("kv.undo #long", function()
+  it("follows a value that does not come back through all moves of a range", function()
+    for moves, kept in pairs {
+      [{ "a b", "b new" }] = { a = "later", new = "A", c = "C" },
+      [{ "a c" }] = { a = "later", b = "B", c = "A" },
+      [{ "a new", "new c" }] = { a = "later", b = "B", c = "A" },
+      [{ "b new", "a b" }] = { a = "later", b = "A", c = "C", new = "B" },
+    } do
+      local w <close> = world()
+      local first <const> = w:run("kv.mput", { a = "A", b = "B", c = "C" }).index + 1
+      for _, move in ipairs(moves) do w:run("kv.move", move:match "%a+", move:match " (%a+)", { overwrite = true }) end
+      local range <const> = first .. ".." .. w:last_index()
+      w:run("kv.put", "a", "later")
+      w:run("kv.undo", range, PARTIAL)
+      kept.b = kept.b or "B"
+      assert.same(kept, w:keys())
+    end
+  end)
+
+  it("undoes a chain of moves, and is not hindered by the moves of others outside the prefix", function()
+    local w <close> = world()
+    local first <const> = w:run("kv.mput", { ["p/a"] = "1", x = "1" }).index + 1
+    w:run("kv.move", "x", "y")
+    w:run("kv.move", "p/a", "p/b")
+    w:run("kv.move", "p/b", "p/c")
+    w:run("kv.undo", first .. ".." .. w:last_index(), { prefix = "p/" })
+    assert.same({ ["p/a"] = "1", y = "1" }, w:keys())
+  end)
+
+  it("with partial, reverts the overwritten keys of an entry whose deleted key is kept", function()
+    local w <close> = world()
+    w:import("a=1\nb=2\n", { prefix = "p/" })
+    w:import("a=3\nc=4\n", { prefix = "p/", prune = true })
+    local index <const> = w:last_index()
+    w:run("kv.put", "p/b", "later")
+    assert.same({ "p/b", "p/c" }, w:run("kv.undo", index, PARTIAL).kept)
+    assert.same({ ["p/a"] = "1", ["p/b"] = "later", ["p/c"] = "4" }, w:keys())
+  end)
+
+  it("sees the source of a move in each prefix that the token may read", function()
+    local w <close> = world { tokens = true }
+    w:use_token("both", { a = "rw", b = "rw" })
+    w:run("kv.put", "a", "1")
+    w:run("kv.move", "a", "b")
+    local index <const> = w:last_index()
+    assert.matches("only copy", tostring(select(2, pcall(w.run, w, "kv.undo", index, { prefix = "b" }))))
+    w:use_token("one", { b = "rw" })
+    assert.equal(1, w:run("kv.undo", index, { prefix = "b" }).removed)
+  end)
+
+  it("does not take a write that has only changed the TTL for undone", function()
+    local w <close> = world()
+    w:run("kv.put", "a", "1", { ttl = "720h" })
+    w:assert_fails("has or had a lease", "kv.undo", w:run("kv.put", "a", "1", { ttl = "1m" }).index)
+  end)
+
   it("keeps the keys that have or had a lease, or that a session holds", function()
     local w <close> = world()
     w:run("kv.mput", { gets_lease = "1", held = "0" })
@@ -58,7 +132,7 @@ describe("kv.undo #long", function()
     w:hold("held?", {})
     task.sleep(3000)
     local before <const> = w:keys()
-    local result <const> = w:run("kv.undo", first .. ".." .. w:last_index())
+    local result <const> = w:run("kv.undo", first .. ".." .. w:last_index(), PARTIAL)
     assert.same({ "expires", "gets_lease", "had_lease", "held" }, result.kept)
     assert.same(before, w:keys())
   end)
@@ -71,17 +145,22 @@ describe("kv.undo #long", function()
     w:hold("b?", { Behavior = "delete" })
     local first <const> = w:run("kv.delete", "b").index
     w:run("kv.delete", { prefix = "a/" })
-    assert.same({ "a/deletes", "a/releases", "b" }, w:run("kv.undo", first .. ".." .. w:last_index()).kept)
+    assert.same({ "a/deletes", "a/releases", "b" }, w:run("kv.undo", first .. ".." .. w:last_index(), PARTIAL).kept)
     assert.same({ ["a/plain"] = "1" }, w:keys())
   end)
 
-  it("does not overwrite a concurrent write, and undoes the other keys", function()
-    local w <close> = world()
-    w:run("kv.mput", { a = "1", b = "1" })
-    local index <const> = w:run("kv.mdelete", { "a", "b" }).index
-    w:before_write(function() w:run("kv.put", "a", "new") end)
-    assert.matches('changed "a" meanwhile, so 1 of 2 keys', tostring(select(2, pcall(w.run, w, "kv.undo", index))))
-    assert.same({ a = "new", b = "1" }, w:keys())
+  it("does not overwrite a concurrent write, and then deletes nothing", function()
+    for _, steps_max in ipairs { 128, 0 } do
+      local w <close> = world()
+      w:run("kv.mput", { ["1a"] = "1", ["1b"] = "2" })
+      w:run("kv.move", "1", "2", { prefix = true })
+      local index <const> = w:last_index()
+      plan.ATOMIC_STEPS_MAX = steps_max
+      w:before_write(function() w:run("kv.put", "1a", "new") end)
+      assert.matches('changed a key meanwhile: "1a"', tostring(select(2, pcall(w.run, w, "kv.undo", index))))
+      local restored <const> = steps_max == 0 and "2" or nil
+      assert.same({ ["1a"] = "new", ["1b"] = restored, ["2a"] = "1", ["2b"] = "2" }, w:keys())
+    end
   end)
 
   it("restores keys before it deletes others", function()
@@ -89,7 +168,7 @@ describe("kv.undo #long", function()
     w:run("kv.put", "z", "1")
     w:run("kv.move", "z", "a")
     local index <const> = w.node:http():get("a").modified
-    spool.BLOCK_BYTES = 16
+    spool.BLOCK_BYTES, plan.ATOMIC_STEPS_MAX = 16, 0
     w:intercept(function(_, send)
       assert.is_not_nil(next(w:keys()))
       return send()
@@ -104,7 +183,7 @@ describe("kv.undo #long", function()
       w:run("kv.put", "z", "moved")
       w:put_flagged("a", "replaced", flags)
       local path <const> = save(w, function() w:run("kv.move", "z", "a", { overwrite = true }) end)
-      spool.BLOCK_BYTES = 16
+      spool.BLOCK_BYTES, plan.ATOMIC_STEPS_MAX = 16, 0
       w:intercept(function(_, send)
         local keys <const> = w:keys()
         assert.is_true(keys.a == "moved" or keys.z == "moved")
@@ -164,12 +243,14 @@ describe("kv.undo #long", function()
     end
   end)
 
-  it("keeps the present flags of a key without a saved log", function()
+  it("gives a key its earlier flags", function()
     local w <close> = world()
-    w:put_flagged("a", "1", 7)
-    w:put_flagged("a", "2", 7)
-    w:run("kv.undo", w:last_index())
-    assert.same({ "1", "7" }, { w:run("kv.get", "a"), w:flags "a" })
+    for _, key in ipairs { "deleted", "flags", "value" } do w:put_flagged(key, "1", 7) end
+    local first <const> = w:run("kv.delete", "deleted").index
+    w:put_flagged("flags", "1", 8)
+    w:run("kv.put", "value", "2")
+    w:run("kv.undo", first .. ".." .. w:last_index())
+    assert.equal("key,value,flags\ndeleted,1,7\nflags,1,7\nvalue,1,7\n", w:export { format = "csv" })
   end)
 end)
 
@@ -189,9 +270,16 @@ describe("a saved log #long", function()
     local beyond <const> = w:run("kv.delete", "again").index
     w:assert_fails("the saved log lacks the changes", "kv.undo", first .. ".." .. beyond, { from = path })
     w:assert_fails("the saved log lacks the changes", "kv.undo", "1.." .. last, { from = path })
-    assert.same({ "again", "held" }, w:run("kv.undo", first .. ".." .. last, { from = path }).kept)
+    assert.same({ "again", "held" }, w:run("kv.undo", first .. ".." .. last, { from = path, partial = true }).kept)
     assert.same({ deleted = "1", same_value = "1" }, w:keys())
     assert.same({ "7", "8" }, { w:flags "deleted", w:flags "same_value" })
+  end)
+
+  it("shows kv.undo the source of a move outside the prefix", function()
+    local w <close> = world()
+    w:run("kv.put", "a", "1")
+    local path <const> = save(w, function() w:run("kv.move", "a", "b") end)
+    w:assert_fails("only copy", "kv.undo", w.node:http():get("b").modified, { from = path, prefix = "b" })
   end)
 
   it("serves kv.undo beyond the history of the node, which then warns of the unknown changes", function()

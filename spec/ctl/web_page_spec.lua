@@ -47,9 +47,9 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
   local function import(header, timeout, ...)
     local fake <close> = fake_server.start(function(connection, input)
       local method <const>, path <const> = input:match ".*%f[%u](%u+) (/%S*) HTTP/1.1"
-      local body <const> = method == "POST" and PAGE or path:find "^/v1/kv" and "[]"
+      local body <const> = method == "POST" and PAGE or path:find "^/kv%?" and '{"ok":true,"entries":[]}'
         or '{"ok":true,"leader_id":"n1","leases":0}'
-      connection:write(("HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\n%sContent-Length: %d\r\n\r\n%s")
+      connection:write(("HTTP/1.1 200 OK\r\n%sContent-Length: %d\r\n\r\n%s")
         :format(method == "POST" and header or "", #body, body))
     end)
     return kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1", timeout = timeout }, "import", "-", ...)
@@ -68,14 +68,14 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
   end)
 end)
 
-describe("kvctl behind a proxy that sends a plain 404 for the paths of Consul's API", function()
+describe("kvctl behind a proxy that sends a plain 404 for the paths of listings", function()
   it("does not take it for a prefix without keys", function()
     local fake <close> = fake_server.start(function(connection, input)
       local head, body = "200 OK", '{"ok":true,"leader_id":"n1","leases":0}'
-      if input:match(".*%u (/%S*) HTTP/1.1"):find "^/v1/" then head, body = "404 Not Found", "no such route" end
+      if input:match(".*%u (/%S*) HTTP/1.1"):find "/kv" then head, body = "404 Not Found", "no such route" end
       connection:write(("HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s"):format(head, #body, body))
     end)
-    for _, words in ipairs { { "export" }, { "get", "--prefix", "a" } } do
+    for _, words in ipairs { { "export" }, { "get", "--prefix", "a" }, { "ls", "--folders" } } do
       local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port }, table.unpack(words))
       assert.matches("status 404: no such route", result.stderr, 1, true)
       assert.equal(1, result.code)

@@ -10,9 +10,9 @@
 -- The fuzzer has no event loop, and the readers need one only to let other tasks run.
 package.loaded["kvserver.task"], package.loaded.luv = { yield = function() end }, {}
 
+local listings = require "kvserver.admin.transfer.entries"
 local formats = require "kvserver.admin.transfer.formats"
 local import_files = require "spec.support.import_files"
-local json_stream = require "kvserver.admin.transfer.json_stream"
 local jsonreader = require "kvserver.jsonreader"
 local spool = require "kvserver.admin.transfer.spool"
 local transfer = require "kvserver.transfer"
@@ -67,7 +67,7 @@ local function check_items(entries)
   local records <const>, blocks <const>, accepted <const>, unseen <const> = small_sorter(), {}, {}, {}
   local add <const>, _, finish <const> = transfer.collector(import_files.source "", records, {
     prefix = "", block_bytes = 100, block_items = 3, on_largest = function() end,
-    on_items = function(_, items) blocks[#blocks + 1] = items end,
+    on_items = function(items, _, has_flags) blocks[#blocks + 1] = select(2, transfer.request(items, has_flags)) end,
   })
   for line, entry in ipairs(entries) do
     local ok <const>, why <const> = pcall(add, line, table.unpack(entry, 1, 4))
@@ -76,10 +76,12 @@ local function check_items(entries)
   end
   finish()
   local written <const> = {}
-  for text in table.concat(blocks):gmatch "(.-),?\n" do
-    local item <const> = assert(jsonreader.read(text))
-    local kv <const> = item.KV or { Key = item.key, Value = item.value_base64 }
-    written[#written + 1] = { kv.Key, item.value or types.base64_decode(kv.Value), kv.Flags }
+  for _, text in ipairs(blocks) do
+    local body <const> = assert(jsonreader.read(text))
+    for _, item in ipairs(body.entries or body) do
+      local kv <const> = item.KV or { Key = item.key, Value = item.value_base64 }
+      written[#written + 1] = { kv.Key, item.value or types.base64_decode(kv.Value), kv.Flags }
+    end
   end
   check_same(accepted, written, true, "an item differs from its key")
   local previous = ""
@@ -92,7 +94,8 @@ local function check_items(entries)
 end
 
 local function read_listing(data, records)
-  for _ in json_stream.open(import_files.source('[{"Key":"a","Value":""},' .. data)):entries(records) do end
+  local stream <const> = import_files.source('{"entries":[{"key":"a","value":""},' .. data).stream
+  for _ in listings.each({ rewind = function() return stream end }, nil, records) do end
 end
 
 return function(data)

@@ -77,19 +77,25 @@ local function check_undo(trial, pair, before, after, index, past)
       expect(past.touched[key] == nil or is_unnoticeable, key, index, "a later write is lost")
     end
   end
-  if not trial.undone.is_move or past.touched[pair.source] or past.touched[pair.target] then return end
+  if not trial.undone.is_move or past.touched[pair.target] then return end
   local value <const> = past.earlier[pair.source].value
-  expect(after[pair.source].value == value or after[pair.target].value == value, pair.source, index,
+  past.was_back[pair] = past.was_back[pair] or after[pair.source].value == value
+  expect(past.was_back[pair] or after[pair.target].value == value, pair.source, index,
     "the value is missing from both places")
 end
 
 -- After a run that has succeeded, all keys are done, except for those that the other writer has changed meanwhile.
 local function check_complete(trial, run, state, past)
+  local keeps_targets = false -- the undo of a move does that if a source cannot come back
+  for _, pair in ipairs(trial.undone and trial.undone.is_move and trial.pairs or {}) do
+    keeps_targets = keeps_targets or past.touched[pair.source] or past.earlier[pair.source].lease
+  end
   for _, pair in ipairs(trial.pairs) do
     local source <const>, target <const> = state[pair.source], state[pair.target]
     if trial.command == "undo" then
       for _, key in ipairs { pair.source, pair.target } do
         local is_kept <const> = past.touched[key] or past.earlier[key].lease or past.leased[key]
+          or keeps_targets and key == pair.target
         expect(is_kept or state[key].value == past.earlier[key].value, key, run.ended, "the key is not restored")
       end
     elseif source.value and math.max(past.touched[pair.source] or 0, past.touched[pair.target] or 0) <= run.first then
@@ -116,7 +122,7 @@ function M.history(trial, events, present)
   add_leases(events, present)
   local state, next_run = state_after({}, { changes = {} }), 1
   local undone <const> = trial.undone or { first = 0, last = 0 }
-  local past <const> = { writes = {}, touched = {}, leased = {}, present_until = {}, earlier = state }
+  local past <const> = { writes = {}, touched = {}, leased = {}, present_until = {}, was_back = {}, earlier = state }
   local function check_runs_before(index)
     while trial.runs[next_run] and trial.runs[next_run].ended < index do
       local run <const> = trial.runs[next_run]

@@ -19,6 +19,7 @@ local gateway = require "spec.support.gateway"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
+local plan = require "kvserver.admin.transfer.plan"
 local process = require "kvserver.process"
 local random = require("spec.support.seeded").random
 local remote = require "kvserver.tools.session.remote"
@@ -35,7 +36,7 @@ local M = {}
 local IDS <const> = { "n1", "n2", "n3" }
 local RETRY_MS <const>, TTL_MS <const> = 60000, 24 * 3600 * 1000
 local SEGMENT_BYTES <const> = 1 << 18 -- a node reads its whole last segment when it starts
-local SMALL_BLOCK_BYTES <const> = 4096 -- about 20 steps per request
+local SMALL_BLOCK_BYTES <const>, SMALL_ATOMIC_STEPS <const> = 1024, 16 -- about 20 steps per request
 local REAL_PADDING <const> = 9000 -- the same for the real kvctl, whose blocks cannot be changed
 local LEASE_KINDS <const> = { ttl = true, shared = true, guest = true }
 
@@ -51,7 +52,8 @@ World.__index = World
 function M.world(options)
   local self <const> = setmetatable({
     is_real = options.is_real, dir = directory.new(), warnings = saved_log.capture_warnings(), trials = 0,
-    block_bytes = spool.BLOCK_BYTES, padding = options.is_real and (" "):rep(REAL_PADDING) or "",
+    block_bytes = spool.BLOCK_BYTES, atomic_steps = plan.ATOMIC_STEPS_MAX,
+    padding = options.is_real and (" "):rep(REAL_PADDING) or "",
   }, World)
   if self.is_real then
     self.cluster = cluster.start { data = self.dir.path }
@@ -60,7 +62,7 @@ function M.world(options)
     local own <const> = {}
     for _, id in ipairs(IDS) do own[id] = { data = self.dir.path .. "/" .. id } end
     self.cluster = nodes.cluster({ segment_bytes = SEGMENT_BYTES }, own)
-    self.addresses, spool.BLOCK_BYTES = self.cluster.peers, SMALL_BLOCK_BYTES
+    self.addresses, spool.BLOCK_BYTES, plan.ATOMIC_STEPS_MAX = self.cluster.peers, SMALL_BLOCK_BYTES, SMALL_ATOMIC_STEPS
   end
   self.leader = self.cluster:wait_leader()
   self.client = client.connect(self:endpoints(self.addresses), { client_id = true, retry_ms = RETRY_MS, token = false })
@@ -113,7 +115,7 @@ function World:consul(method, path, body)
 end
 
 function World:__close()
-  spool.BLOCK_BYTES = self.block_bytes
+  spool.BLOCK_BYTES, plan.ATOMIC_STEPS_MAX = self.block_bytes, self.atomic_steps
   local _ <close> = self.dir
   local _ <close> = self.warnings
   local _ <close> = self.cluster
@@ -129,7 +131,7 @@ end
 local Trial = {}
 Trial.__index = Trial
 
--- Returns a value that no other write has. It names its flags, because the history does not.
+-- Returns a value that no other write has. It names its flags, so that a check needs no history.
 function Trial:new_value(flags)
   self.values = self.values + 1
   return ("%d flags=%d %s"):format(self.values, flags, self.world.padding)
@@ -219,7 +221,7 @@ end
 local function start_kvctl(world, addresses, call)
   local args <const> = { kvctl.PATH, "--endpoints", world:endpoints(addresses), "--timeout", "1m", call.name }
   for _, word in ipairs(call) do args[#args + 1] = spelling.to_word(word) end
-  for _, name in ipairs { "prefix", "overwrite", "from" } do
+  for _, name in ipairs { "prefix", "overwrite", "from", "partial" } do
     if call[name] then args[#args + 1] = "--" .. name .. (call[name] == true and "" or "=" .. call[name]) end
   end
   local child <const> = process.spawn { args = args, timeout_ms = 2 * RETRY_MS }
@@ -229,7 +231,9 @@ local function start_kvctl(world, addresses, call)
 end
 
 function Trial:call(name, overwrites)
-  if name == "undo" then return { name = name, self.range, prefix = self.prefix, from = self.world.saved } end
+  if name == "undo" then
+    return { name = name, self.range, prefix = self.prefix, from = self.world.saved, partial = true }
+  end
   local only <const> = #self.pairs == 1 and self.pairs[1]
   if only then return { name = name, only.source, only.target, overwrite = overwrites } end
   return { name = name, self.from, self.to, prefix = true, overwrite = overwrites }
@@ -246,8 +250,7 @@ function Trial:deliver_late()
 end
 
 local function kind_of(request)
-  if request.target == "/v1/txn" then return request.body:find '"get%-or%-empty"' and "read" or "write" end
-  return request.headers["X-Seq"] and "write" or "read"
+  return (request.target == "/v1/txn" or request.headers["X-Seq"]) and "write" or "read"
 end
 
 function Trial:on_request(request)
@@ -315,7 +318,6 @@ function Trial:check()
     after = news.index
   end
   checks.history(self, events, present.entries)
-  if self.command == "undo" and not world.saved then return end -- a node's history has no flags
   checks.flags(json.decode(world:consul("GET", "/v1/kv/" .. self.prefix .. "?recurse").body))
 end
 

@@ -4,7 +4,8 @@
 --     w:import "a=1\n"
 --     w:export { format = "csv" }   --> "key,value\na,1\n"
 --
--- A spec may change spool.BLOCK_BYTES, sorter.RUN_BYTES and link.open; closing the world restores them.
+-- A spec may change spool.BLOCK_BYTES, sorter.RUN_BYTES, plan.ATOMIC_STEPS_MAX and link.open; closing the world
+-- restores them.
 local arguments = require "kvserver.base.arguments"
 local assert = require "luassert"
 local client = require "kvserver.client"
@@ -12,10 +13,10 @@ local commands = require "kvserver.admin.commands"
 local common = require "kvserver.admin.commands.common"
 local directory = require "spec.support.directory"
 local export = require "kvserver.admin.transfer.export"
-local import = require "kvserver.admin.transfer.import"
 local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local nodes = require "spec.support.nodes"
+local plan = require "kvserver.admin.transfer.plan"
 local remote = require "kvserver.tools.session.remote"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spool = require "kvserver.admin.transfer.spool"
@@ -37,6 +38,7 @@ function M.open(options)
   local self <const> = setmetatable({
     cluster = cluster, leader = leader, dir = directory.new(), warnings = {}, warn = arguments.warn,
     block_bytes = spool.BLOCK_BYTES, run_bytes = sorter.RUN_BYTES, open = link.open,
+    atomic_steps = plan.ATOMIC_STEPS_MAX,
     endpoints = table.concat({ cluster.peers[others[1]], cluster.peers[leader], cluster.peers[others[2]] }, ","),
   }, World)
   self.node = assert(remote.new(self.endpoints, { client_id = true, retry_ms = RETRY_MS, token = false }))
@@ -47,7 +49,7 @@ end
 --- Imports a text, and returns the result.
 function World:import(text, options)
   self.dir:write("in", text)
-  return import.run(self.node, self.dir.path .. "/in", options)
+  return self:run("import", self.dir.path .. "/in", options)
 end
 
 --- Returns the text of an export.
@@ -161,7 +163,7 @@ end
 
 function World:__close()
   arguments.warn, spool.BLOCK_BYTES, link.open = self.warn, self.block_bytes, self.open
-  sorter.RUN_BYTES = self.run_bytes
+  sorter.RUN_BYTES, plan.ATOMIC_STEPS_MAX = self.run_bytes, self.atomic_steps
   self.node:close()
   getmetatable(self.cluster).__close(self.cluster)
   self.dir:remove()

@@ -7,13 +7,14 @@ local spelling = require "kvserver.base.spelling"
 
 local required <const>, with <const> = signature.required, signature.options
 
-local COLUMNS <const> = { "keys", "added", "changed", "removed", "kept", "change", "key" }
+local COLUMNS <const> = { "keys", "added", "changed", "removed", "kept", "change", "key", "value", "previous" }
 local RETURNS <const> = "a record with the number of keys, how many were added, changed and removed, and the list of "
-  .. "the kept ones. With dry_run, a list of records with a change and a key"
+  .. "the kept ones. With dry_run, a list of records with a change and a key, and with diff the value and the "
+  .. "previous value"
 local DRY_RUN <const> = "List the keys that would be added, changed and removed; write nothing"
 
 -- Each command is a function(node, values, options, on_changes) that returns the counts of
--- kvserver.admin.transfer.job. `values` are its positional arguments.
+-- kvserver.admin.transfer.plan. `values` are its positional arguments.
 
 local function copier(name)
   return function(node, values, options, on_changes)
@@ -27,14 +28,12 @@ end
 
 -- Runs a command, and returns its result for the console.
 local function collect(command, node, values, options)
-  local list <const> = json.array {}
-  local counts <const> = command(node, values, options, function(changes)
+  local list <const>, problem <const> = json.array {}, report.check_diff(options)
+  if problem then error(problem, 0) end
+  local counts <const> = command(node, values, options, function(changes, diff)
+    if options.dry_run then return report.add_records(list, changes, diff) end
     for i = 1, #changes, 2 do
-      if options.dry_run then
-        list[#list + 1] = { change = report.VERBS[changes[i]], key = changes[i + 1] }
-      elseif changes[i] == "kept" then
-        list[#list + 1] = changes[i + 1]
-      end
+      if changes[i] == "kept" then list[#list + 1] = changes[i + 1] end
     end
   end)
   if options.dry_run then return list end
@@ -46,8 +45,8 @@ local function printing(command, summary_of)
   return function(shell, call)
     if shell.format then return shell:run(call) end
     local is_dry <const> = call.options.dry_run
-    local counts <const> = command(shell.node, call.values, call.options, function(changes)
-      shell:write(report.lines(changes, is_dry))
+    local counts <const> = command(shell.node, call.values, call.options, function(changes, diff)
+      shell:write(diff and report.diff_lines(report.add_records({}, changes, diff)) or report.lines(changes, is_dry))
     end)
     shell:print(summary_of(counts, is_dry))
   end
@@ -63,31 +62,43 @@ local function copy_row(name, own)
   local command <const> = copier(name)
   local function summary_of(counts, is_dry)
     local written <const> = name == "move" and counts.removed or counts.added + counts.changed
-    return ("%s %s%s"):format(is_dry and "would " .. name or own.done, report.keys(written),
-      written < counts.keys and ("; %d already had the value"):format(counts.keys - written) or "")
+    local parts <const> = { ("%s %s"):format(is_dry and "would " .. name or own.done, report.keys(written)) }
+    if written < counts.keys then table.insert(parts, ("%d already had the value"):format(counts.keys - written)) end
+    if name == "copy" and counts.removed > 0 then
+      table.insert(parts, ("%s %s"):format(is_dry and "would remove" or "removed", report.keys(counts.removed)))
+    end
+    return table.concat(parts, "; ")
   end
-  local safety <const> = "A target that already has the value counts as done. Up to 64 keys are written at once. More "
-    .. "keys take several batches, and an interrupted command can be repeated. A concurrent write is never lost: the "
-    .. "command then leaves this key alone, and fails."
+  local safety <const> = "A target that already has the value counts as done. Up to 128 keys are written at once. More "
+    .. "keys take several batches, and an interrupted command can be repeated. If another client changes a source or a "
+    .. "target meanwhile, the command leaves this key alone, and fails."
   return {
     name = "kv." .. name, writes = true, only_reads = is_dry_run,
     takes = {
       required("from", "string"), required("to", "string"),
-      with { prefix = "boolean", overwrite = "boolean", dry_run = "boolean" },
+      with {
+        prefix = "boolean", overwrite = "boolean", prune = own.prune and "boolean", dry_run = "boolean",
+        diff = "boolean",
+      },
     },
     summary = own.summary,
     help = ("prefix=true: from and to are prefixes. overwrite=true: replace targets that exist. dry_run=true: only "
-      .. "list the changes; this needs no --rw. %s %s"):format(own.help, safety),
+      .. "list the changes; this needs no --rw. diff=true: also list the values. %s%s %s"):format(
+      own.prune and "prune=true: " .. own.prune:gsub("^.", string.lower) .. ". " or "", own.help, safety),
     returns = RETURNS, example = own.example, columns = COLUMNS,
     in_console = function(node, from, to, options) return collect(command, node, { from, to }, options or {}) end,
     kvctl = {
       aliases = { own.alias }, is_bulk = true, help = own.help .. " " .. safety,
-      options = { prefix = false, overwrite = "Replace the targets that have another value", dry_run = DRY_RUN },
+      options = {
+        prefix = false, overwrite = "Replace the targets that have another value", prune = own.prune, dry_run = DRY_RUN,
+        diff = report.DIFF,
+      },
       more_flags = { { flag = "--prefix", help = "FROM and TO are prefixes" } },
       check = function(call)
         call.values[1], call.values[2] = spelling.from_word(call.values[1]), spelling.from_word(call.values[2])
         call.options.prefix = call.given.prefix
-        return require("kvserver.admin.transfer.copy").check_names(call.values[1], call.values[2], call.given.prefix)
+        return require("kvserver.admin.transfer.copy").check_names(call.values[1], call.values[2], call.options)
+          or report.check_diff(call.options)
       end,
       run = printing(command, summary_of),
     },
@@ -99,8 +110,9 @@ local function undo_summary(counts, is_dry)
   local parts <const> = { ("%s %s"):format(is_dry and "would undo" or "undid", report.keys(written)) }
   local others <const> = {
     { counts.keys - written - counts.kept, "%d already as before" },
-    { counts.kept - counts.leased, "%d kept because of later changes" },
-    { counts.leased, "%d kept because of leases or sessions" },
+    { counts.kept_for.changed, "%d kept because of later changes" },
+    { counts.kept_for.leased, "%d kept because of leases or sessions" },
+    { counts.kept_for.carrying, "%d kept because a moved value is not back" },
   }
   for _, other in ipairs(others) do
     if other[1] > 0 then parts[#parts + 1] = other[2]:format(other[1]) end
@@ -109,8 +121,9 @@ local function undo_summary(counts, is_dry)
 end
 
 local UNDO_HELP <const> = "Each key that these entries have changed gets its earlier value, or is deleted if they have "
-  .. "created it. A key is kept as it is if it has changed since, or if it has or had a lease or a session. The "
-  .. "command fails before it writes if the history lacks one of the entries. It can be repeated after an interruption."
+  .. "created it. The command writes nothing if the history lacks one of the entries, or if a key must be kept: "
+  .. "because it has changed since, has or had a lease or a session, or may have the only copy of a moved value. It "
+  .. "can be repeated after an interruption."
 
 return {
   {
@@ -133,6 +146,7 @@ return {
   },
   copy_row("copy", {
     done = "copied", alias = "cp", summary = "Copies a key, or all keys with a prefix",
+    prune = "Also delete the targets that have no source, and replace those that differ",
     help = "Consul's flags stay. A copy of a key that expires gets the remaining time as its own TTL.",
     example = "kv.copy('greeting', 'salutation', { overwrite = true })",
   }),
@@ -146,27 +160,31 @@ return {
     name = "kv.undo", writes = true, only_reads = is_dry_run,
     takes = {
       required("entries", { any_of = { "index", "string" } }),
-      with { prefix = "string", from = "string", dry_run = "boolean" },
+      with { prefix = "string", from = "string", partial = "boolean", dry_run = "boolean", diff = "boolean" },
     },
     summary = "Undoes the changes of a log entry, or of a range of entries",
     help = "entries: an index from kv.history, or a range such as '6..8'. prefix: undo only these keys. from: read the "
-      .. "directory of kvctl backup --follow, which also has Consul's flags. dry_run=true: only list the changes; this "
-      .. "needs no --rw. " .. UNDO_HELP,
+      .. "directory of kvctl backup --follow, instead of the node's history. partial=true: undo the other keys if some "
+      .. "must be kept. dry_run=true: only list the changes; this needs no --rw. diff=true: also list the values. "
+      .. UNDO_HELP,
     returns = RETURNS,
     example = "kv.undo(kv.put('greeting', 'oops').index)",
     columns = COLUMNS,
     in_console = function(node, entries, options) return collect(undo, node, { entries }, options or {}) end,
     kvctl = {
       words = "INDEX|FIRST..LAST", parameters = { required("entries", "string") }, is_bulk = true,
-      options = { prefix = "Undo only the changes of the keys with this prefix", dry_run = DRY_RUN, from = false },
+      options = {
+        prefix = "Undo only the changes of the keys with this prefix", dry_run = DRY_RUN, diff = report.DIFF,
+        partial = "Undo the other keys if some must be kept", from = false,
+      },
       more_flags = { {
         flag = "--from", key = "option from", option = "from", argument = "DIR", completes = "directory",
-        help = "Read the changes from the directory of kvctl backup --follow, which also has Consul's flags",
+        help = "Read the changes from the directory of kvctl backup --follow",
       } },
       help = "kvctl history shows the indices. " .. UNDO_HELP,
       check = function(call)
-        local first <const>, problem <const> = require("kvserver.admin.transfer.undo").range_of(call.values[1])
-        return not first and problem or nil
+        local first, why = require("kvserver.admin.transfer.undo").range_of(call.values[1], call.options)
+        return not first and why or report.check_diff(call.options)
       end,
       run = printing(undo, undo_summary),
     },

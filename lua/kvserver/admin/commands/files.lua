@@ -2,6 +2,7 @@
 -- admin/transfer do the work. They are loaded on first use, because a node loads these rows, but never runs them.
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local json = require "kvserver.json"
 local report = require "kvserver.admin.commands.report"
 local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
@@ -17,8 +18,19 @@ local BACKUP <const> = { columns = { "path", "bytes", "index", "keys", "deleted"
 
 local PRINTED_KEYS <const> = 1000 -- per write
 
+local function import(node, path, options)
+  local diff <const>, problem <const> = json.array {}, report.check_diff(options or {})
+  if problem then error(problem, 0) end
+  local result <const> = require("kvserver.admin.transfer.import").run(node, path, options, function(changes, values)
+    report.add_records(diff, changes, values)
+  end)
+  result.diff = options and options.diff and diff or nil
+  return result
+end
+
 -- Prints the keys in the result of an import.
 local function print_changes(shell, result, is_dry)
+  if result.diff then return shell:write(report.diff_lines(result.diff)) end
   for _, word in ipairs { "added", "changed", "removed" } do
     local keys <const> = result[word] or {}
     for first = 1, #keys, PRINTED_KEYS do
@@ -79,7 +91,7 @@ return {
       more_flags = { saved.AT, saved.FROM },
       summary = "Prints keys and values, as they are at one moment",
       help = "kvctl import gives back the same bytes. The export fails if its format cannot express a key, a value, a "
-        .. "TTL or Consul's flags. With --at, a node knows no flags.",
+        .. "TTL or Consul's flags.",
       check = function(call)
         if call.given.format then return "-o: choose the format of an export with --format" end
         return common.check_prefix(call) or saved.check(call)
@@ -100,7 +112,7 @@ return {
     name = "import", writes = true,
     takes = { PATH, with {
       prefix = "string", format = IMPORTED, dry_run = "boolean", prune = "boolean", keep_existing = "boolean",
-      no_ttl = "boolean",
+      no_ttl = "boolean", diff = "boolean",
     } },
     summary = "Sets the keys that a file lists",
     help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and Consul and etcd exports. It checks "
@@ -108,15 +120,17 @@ return {
       .. "prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written. With "
       .. "keep_existing, only missing keys are written. With no_ttl, all keys become permanent. Nested JSON needs "
       .. "format = 'tree'.",
-    returns = "a record with the number of keys and the format; with dry_run, prune or keep_existing, also the changes",
+    returns = "a record with the number of keys and the format; with dry_run, prune or keep_existing, also the "
+      .. "changes. With dry_run and diff, the list diff has the values",
     example = "import('/var/backups/keys.jsonl', { prefix = 'copy/' })",
-    columns = { "keys", "format", "added", "changed", "removed" },
-    in_console = function(...) return require("kvserver.admin.transfer.import").run(...) end,
+    columns = { "keys", "format", "added", "changed", "removed", "diff" },
+    in_console = import,
     kvctl = {
       words = "FILE|-", reads_stdin = true, is_bulk = true,
       options = {
         prefix = "Put this text before each key",
         dry_run = "Check the file, and list the keys that would be added, changed and removed; write nothing",
+        diff = report.DIFF,
         prune = "Remove the keys below --prefix that the file lacks, and write only the keys that differ",
         keep_existing = "Write only the keys that do not exist",
         no_ttl = "Make all keys permanent, also those with a TTL, a lease or a session in the file",
@@ -131,6 +145,7 @@ return {
         if call.options.prune and (call.options.prefix or "") == "" then
           return "--prune: expected --prefix with a text that is not empty; all other keys below it are removed"
         end
+        return report.check_diff(call.options)
       end,
       -- Imports a file, and prints the keys that differ, and a summary.
       run = function(shell, call)

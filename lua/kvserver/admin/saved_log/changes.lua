@@ -3,11 +3,10 @@
 --     changes.list({ from = "/var/backups/kvserver", prefix = "config/" }, function(page) print(#page) end)
 local arguments = require "kvserver.base.arguments"
 local catalog = require "kvserver.admin.saved_log.catalog"
-local files = require "kvserver.base.files"
+local queue = require "kvserver.admin.transfer.queue"
 local replay = require "kvserver.admin.saved_log.replay"
 local replica = require "kvserver.replica"
 local spelling = require "kvserver.base.spelling"
-local spool = require "kvserver.admin.transfer.spool"
 local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
 
@@ -15,46 +14,16 @@ local M = {}
 
 local PUT <const>, EXPIRE <const> = 0, 2
 local PAGE_CHANGES <const>, PAGE_BYTES <const> = 1000, 1 << 20
-local MEMORY_BYTES <const> = 1 << 22 -- further unverified changes wait in a temporary file
-local BATCH <const> = "<i8 i8 i8" -- since_ms and time_ms of a record, and the size of its changes
+local BATCH <const> = "<i8 i8" -- since_ms and time_ms of a record; its changes follow
 
--- Keeps changes until a digest has verified them. After a pause of kvctl, millions of entries can precede that digest.
-local Pending = {}
-Pending.__index = Pending
-
-function Pending:add(record, changes)
-  local head <const> = BATCH:pack(record.since_ms, record.time_ms, #changes)
-  self.bytes = self.bytes + #changes
-  if self.bytes <= MEMORY_BYTES then return table.insert(self.batches, { head, changes }) end
-  self.file = self.file or spool.open()
-  self.file:write(head, changes)
-end
-
--- Calls `visit` with the head and the changes of each batch.
-function Pending:each(visit)
-  for _, batch in ipairs(self.batches) do visit(batch[1], batch[2]) end
-  if self.bytes <= MEMORY_BYTES then return end
-  local stream <const> = self.file:rewind()
-  local function read(bytes) return files.read(stream, self.file.name, bytes) end
-  for head in function() return read(BATCH:packsize()) end do visit(head, read((select(3, BATCH:unpack(head))))) end
-end
-
-function Pending:clear()
-  if self.bytes > MEMORY_BYTES then self.file:clear() end
-  self.batches, self.bytes = {}, 0
-end
-
-function Pending:__close()
-  local _ <close> = self.file
-end
-
-local function decode(head, changes, on_page)
-  local since_ms <const>, time_ms <const> = BATCH:unpack(head)
+local function decode(changes, whole_until, on_page)
+  local since_ms <const>, time_ms <const>, start <const> = BATCH:unpack(changes)
   local not_before <const>, time <const> = times.text(since_ms), timeline.text(time_ms)
-  local page, page_at, at = {}, 1, 1
+  local page, page_at, at = {}, start, start
   while at <= #changes do
-    local index, kind, token, key, value, created, modified, lease, previous
-    index, kind, token, key, value, created, modified, lease, previous, at = replica.CHANGE:unpack(changes, at)
+    local index, kind, token, key, value, created, modified, lease, flags, is_held, previous
+    index, kind, token, key, value, created, modified, lease, flags, is_held, previous, at =
+      replica.CHANGE:unpack(changes, at)
     local change <const> = { index = index, key = spelling.of(key), time = time, not_before = not_before }
     if kind == PUT then
       change.op, change.value = "put", value
@@ -66,6 +35,9 @@ local function decode(head, changes, on_page)
       change.previous = {
         key = change.key, value = previous, created = created, modified = modified, lease = lease ~= 0 and lease or nil,
       }
+      if index <= whole_until then
+        change.previous.flags, change.previous.session = flags ~= 0 and ("%u"):format(flags) or nil, is_held == 1
+      end
     end
     page[#page + 1] = change
     if #page == PAGE_CHANGES or at - page_at >= PAGE_BYTES or at > #changes then
@@ -103,7 +75,8 @@ end
 
 --- Lists changes, oldest first, and reports the gaps on standard error. If damage may hide changes, lists the other
 -- changes, and then raises an error.
--- @tparam table what `from`; `key` or `prefix`; optionally `since`, a point of kvserver.base.times, and
+-- @tparam table what `from`; `key` or `prefix`; optionally `since`, a point of kvserver.base.times; `whole_until`, an
+--   index up to which the list has all keys, and `previous` has `flags` and whether it had a `session`; and
 --   `on_gap`, a function that gets the first and the last index of each gap in place of standard error
 -- @tparam function on_page gets a list of changes, and true if they were saved late, so that their time is imprecise
 -- @treturn integer the last index of the saved log
@@ -120,18 +93,19 @@ function M.list(what, on_page)
     on_gap(unlisted, last)
     unlisted, has_gap = last + 1, true
   end
-  local pending <close> = setmetatable({ batches = {}, bytes = 0 }, Pending)
+  -- Changes wait until a digest has verified them. After a pause of kvctl, millions of entries can precede that digest.
+  local pending <close>, whole_until <const> = queue.new(), what.whole_until or 0
   replay.all(saved, {
-    key = spelling.bytes(what.key or what.prefix), is_prefix = not what.key, since = since,
+    key = spelling.bytes(what.key or what.prefix), is_prefix = not what.key, since = since, all_until = whole_until,
     on_base = function(base)
       pending:clear()
       report_gap(base.index)
     end,
-    on_changes = function(record, changes) pending:add(record, changes) end,
+    on_changes = function(record, changes) pending:push(BATCH:pack(record.since_ms, record.time_ms) .. changes) end,
     on_verified = function(line)
       if pending.bytes == 0 then return end
       line:erase()
-      pending:each(function(head, changes) decode(head, changes, on_page) end)
+      for changes in pending:texts() do decode(changes, whole_until, on_page) end
       pending:clear()
     end,
     on_range = function(range) unlisted = math.max(unlisted, range.last_index + 1) end,

@@ -80,8 +80,9 @@ local function needed_files(run, base, last_index)
 end
 
 local function apply(job, record, last)
-  local changes <const>, why <const> = job.state:apply(record.entries, record.after, last, job.since)
-  return changes or error(("%s: %s"):format(job.path, why), 0)
+  local ok <const>, why <const> = job.state:apply(record.entries, record.after, last,
+    job.listing and function(changes) job.listing.on_changes(record, changes) end)
+  if not ok then error(("%s: %s"):format(job.path, why), 0) end
 end
 
 local function compare(job, record)
@@ -100,8 +101,7 @@ local function play_record(job, record)
     job.state:hold()
     job.is_holding, job.target_ms = true, record.time_ms
   end
-  local changes <const> = apply(job, record, record.last)
-  if changes ~= "" then job.on_changes(record, changes) end
+  apply(job, record, record.last)
   if not record.digest or record.last < job.base.index then return false end
   compare(job, record)
   job.verified, job.first_ms, job.verified_ms = record.last, job.first_ms or record.time_ms, record.time_ms
@@ -132,6 +132,8 @@ local function play(job)
       :format(needed[1].path, needed[1].start.level), 0)
   end
   job.state:raise_level(needed[1].start.level)
+  local listing <const> = job.listing
+  if listing then job.state:list(listing.key, listing.is_prefix, listing.since, listing.all_until) end
   local total <const>, work_bytes = (job.target or job.run.last_index) - job.base.index, 0
   for i, file in ipairs(needed) do
     job.path = file.path
@@ -182,10 +184,9 @@ local function play_run(run, how)
   for i = first, #run.bases do
     local base <const> = run.bases[i]
     if not verified or base.index > verified then
-      local state <close> = replica.new(how.key, how.is_prefix)
+      local state <close> = replica.new()
       local job <const> = {
-        run = run, base = base, state = state, since = how.since, on_changes = how.on_changes,
-        on_verified = how.on_verified,
+        run = run, base = base, state = state, listing = how.key and how, on_verified = how.on_verified,
       }
       if how.on_base then how.on_base(base) end
       local ok <const>, why <const> = pcall(play, job)
@@ -210,7 +211,8 @@ end
 -- @tparam ?function how.on_base gets each backup before a replay begins at it
 -- @tparam ?string how.key list the changes of this key, which is a prefix with `how.is_prefix`
 -- @tparam ?integer how.since list the changes from this index on, and begin at the newest backup before it
--- @tparam ?function how.on_changes gets a record, and its changes (see kvserver.replica). They are not verified yet
+-- @tparam ?integer how.all_until up to this index, list the changes of all keys
+-- @tparam ?function how.on_changes gets a record, and a piece of its changes (see kvserver.replica), still unverified
 -- @tparam ?function how.on_verified is called when the changes so far are verified. It gets the line of the progress
 function M.all(saved, how)
   for _, run in ipairs(saved.runs) do

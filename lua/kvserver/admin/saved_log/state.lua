@@ -131,17 +131,6 @@ function M.open(path, at)
   return catalog.outlast_pruning(open_log, catalog.choose(path), point)
 end
 
---- Loads the state before a log entry, without a message. Raises an error if the saved log does not have it.
--- @tparam string path the directory of `kvctl backup --follow`, or one of its folders
--- @tparam integer index
--- @return the state, as M.open returns it
-function M.before(path, index)
-  return catalog.outlast_pruning(function(folder)
-    local _, run <const> = locate(catalog.read(folder), { index = index - 1 })
-    return setmetatable({ replica = replay.to_index(run, index - 1), index = index - 1 }, State)
-  end, catalog.choose(path))
-end
-
 -- ---- reading ----
 
 local function page_of(self, range)
@@ -159,7 +148,7 @@ end
 function State:scan(range)
   local page <const> = page_of(self, range)
   for _, entry in ipairs(page.entries) do
-    entry.flags, entry.is_held, entry.session_ms = nil, nil, nil
+    entry.flags, entry.ttl_ms, entry.session = nil, nil, nil
     if range.keys_only then entry.value = nil end
   end
   return page
@@ -174,23 +163,10 @@ function State:get(key)
   return entry and entry.key == key and entry or { err_code = "not_found" }
 end
 
---- Returns what only Consul's API shows of a key.
--- @tparam string key
--- @treturn ?string its flags as digits; nil if they are 0, or if the key does not exist
--- @treturn boolean whether a session holds it
-function State:marks(key)
-  local bytes <const> = spelling.bytes(key)
-  local entry <const> = self.replica:scan(bytes, "", "", false, 1, PAGE_BYTES)[1]
-  if not entry or entry.key ~= bytes then return nil, false end
-  return entry.flags and ("%u"):format(entry.flags), entry.is_held or false
-end
-
 --- Iterates over the keys with a prefix.
 -- @tparam string prefix
--- @tparam[opt] function on_endless gets each key that ends with a Consul session that has no TTL
--- @treturn function returns a key, its value, its flags as digits (nil if they are 0), and the whole TTL of its
---   lease, or of a session that deletes it, in milliseconds (nil for other keys)
-function State:entries(prefix, on_endless)
+-- @treturn function an iterator like `each` of kvserver.admin.transfer.entries
+function State:entries(prefix)
   local page, at = page_of(self, { prefix = prefix }), 0
   return function()
     if at == #page.entries and page.next ~= "" then
@@ -199,13 +175,7 @@ function State:entries(prefix, on_endless)
     local entry <const> = page.entries[at + 1]
     if not entry then return nil end
     at = at + 1
-    local ttl_ms = entry.session_ms
-    if entry.lease then
-      ttl_ms = self.replica:lease_ttl_ms(entry.lease) or 0
-    elseif ttl_ms == 0 and on_endless then
-      on_endless(entry.key)
-    end
-    return entry.key, entry.value, entry.flags and ("%u"):format(entry.flags), ttl_ms
+    return entry.key, entry.value, entry.modified, entry
   end
 end
 

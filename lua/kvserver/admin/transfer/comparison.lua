@@ -3,12 +3,12 @@
 --     local keys <close> = comparison.open()
 --     local add <const> = transfer.collector(input, keys.records.core, options)
 --     add(7, "a", "1")
---     keys:add_from_cluster(node, to, "")
+--     keys:add_from_cluster(node, "")
 --     for key, change, position in keys:each(input) do print(change, key) end   --> added a
 --
 -- Each key of either side becomes a record with a hash of its content. Sorting brings the records of a key together.
 -- The keys and prefixes that this module takes are real bytes, and not spellings.
-local listing = require "kvserver.admin.transfer.listing"
+local entries = require "kvserver.admin.transfer.entries"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
@@ -25,9 +25,10 @@ Comparison.__index = Comparison
 
 --- Begins a comparison.
 -- @tparam[opt] boolean has_unique_keys true: the file must not repeat a key, even with the same value
--- @return the comparison, a `<close>` value. Its sorter `records` takes the keys of the file from a collector
+-- @return the comparison, a `<close>` value. Its sorter `records` takes the keys of the file from a collector.
+--   `owners` gets the details of the cluster's keys whose deletion would remove other keys
 function M.open(has_unique_keys)
-  return setmetatable({ records = sorter.open(), has_unique_keys = has_unique_keys }, Comparison)
+  return setmetatable({ records = sorter.open(), owners = {}, has_unique_keys = has_unique_keys }, Comparison)
 end
 
 function Comparison:__close()
@@ -36,15 +37,14 @@ end
 
 --- Adds the keys that the cluster has below a prefix.
 -- @param node the connection of a console
--- @param to a link to its cluster (kvserver.admin.transfer.link)
 -- @tparam string prefix
-function Comparison:add_from_cluster(node, to, prefix)
+function Comparison:add_from_cluster(node, prefix)
   local file <close> = spool.open()
-  listing.download(node, spelling.of(prefix), file)
+  entries.download(node, { prefix = spelling.of(prefix) }, file)
   local records <const> = self.records.core
-  if not listing.add_stored(file, records) then return end
-  for key in listing.expiring_keys(to, spelling.of(prefix)) do
-    transfer.add_expiring(records, spelling.bytes(key))
+  for key, value, modified, details in entries.each(file, nil, records) do
+    transfer.add_stored(records, spelling.bytes(key), value, modified, details.flags, details.lease)
+    if details.lease_role == "owner" then self.owners[key] = { lease = details.lease, lease_role = "owner" } end
   end
 end
 
@@ -64,7 +64,7 @@ end
 -- values, because it is unclear which one the user wants.
 -- @param input the file, a source of kvserver.admin.transfer.source
 -- @treturn function an iterator that returns the spelling of a key, what an import does to it ("added", "changed",
---   "unchanged" or "removed"), and its first position in the file
+--   "unchanged" or "removed"), its first position in the file, and its version in the cluster
 function Comparison:each(input)
   return transfer.changes(self.records.core, repetition_checker(self, input))
 end

@@ -4,11 +4,11 @@
 --
 -- The write has the condition that the key is as it was read. The user's text is removed only after it is stored.
 local arguments = require "kvserver.base.arguments"
+local entries = require "kvserver.admin.transfer.entries"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
-local job = require "kvserver.admin.transfer.job"
-local lookup = require "kvserver.admin.transfer.lookup"
+local plan = require "kvserver.admin.transfer.plan"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
@@ -19,6 +19,7 @@ local M = {}
 local STDIN <const> = 0
 local OWNER_ONLY <const> = tonumber("600", 8)
 local NAME_BYTES_MAX <const> = 60
+local AT_ONCE_NS <const> = 2e9 -- enough to open a window
 local VALUE_BYTES_MAX <const> = 1 << 24 -- no node accepts a larger value
 
 local function find_editor()
@@ -59,13 +60,17 @@ end
 
 -- Returns whether the value has changed.
 local function edit(work, key, entry, editor, path)
-  local old <const> = entry.value or ""
+  local old <const>, start_ns <const> = entry.value or "", uv.hrtime()
   run_editor(editor, path)
   local text <const> = without_added_line_end(read_text(path), old)
+  if text == old and uv.hrtime() - start_ns < AT_ONCE_NS then
+    arguments.warn("the editor has returned at once. If it has opened a window, kvctl does not get the text; make the "
+      .. "editor wait, as in VISUAL='code --wait'")
+  end
   if text == old then return false end
   local flags <const> = not entry.lease and entry.flags or nil
   work:step { { key = key, modified = entry.modified, value = text, lease = entry.lease, flags = flags } }
-  work:finish(false, function() end)
+  work:finish {}
   return true
 end
 
@@ -76,8 +81,11 @@ end
 function M.run(node, key)
   local is_key <const>, problem <const> = types.unspell_key(key)
   if not is_key then error("key: " .. problem, 0) end
-  local work <close> = job.open(node, "edit")
-  local entry <const> = lookup.one(work.to, key)
+  local work <close> = plan.open(node, "edit")
+  local entry = { modified = 0 }
+  entries.lookup(node, { key }, function(_, value, modified, details)
+    entry = { value = value, modified = modified, lease = details.lease, flags = details.flags }
+  end)
   work:check_right(key, entry.lease)
   local editor <const> = find_editor()
   local directory <const> = files.make_temporary "edit"

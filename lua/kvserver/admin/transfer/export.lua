@@ -6,9 +6,9 @@
 -- Nothing is written before all keys are converted.
 local arguments = require "kvserver.base.arguments"
 local endpoints = require "kvserver.admin.endpoints"
+local entries = require "kvserver.admin.transfer.entries"
+local errors = require "kvserver.errors"
 local formats = require "kvserver.admin.transfer.formats"
-local link = require "kvserver.admin.transfer.link"
-local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
 local saved_state = require "kvserver.admin.saved_log.state"
 local space = require "kvserver.admin.transfer.space"
@@ -19,23 +19,32 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local TTL_MS_MIN <const> = 500 -- as in the HTTP API
 local PERMANENT <const> = "pass --no-ttl to export it as a permanent key"
 
--- Converts the keys. `entries` gets a function for the progress, and returns an iterator over keys with their values,
--- flags and TTLs. Returns `count` and `warnings` (text -> the `first` key and the `count` of keys); or nil and the
--- format in which the conversion must start again.
-local function convert(entries, format, options, out)
+-- Returns the flags and the TTL that the export gives a key.
+local function marks_of(key, details, options)
+  if details.details_unknown and not (options.no_flags and options.no_ttl) then
+    errors.raise("compacted", ("%s: an older version has recorded this entry without its TTL and its flags; read a "
+      .. "saved log with --from, or pass --no-ttl and --no-flags"):format(spelling.quote(key)))
+  end
+  local flags <const> = not options.no_flags and details.flags or nil
+  return flags, not options.no_ttl and entries.ttl_of(key, details, PERMANENT) or nil
+end
+
+-- Converts the keys. `each_entry` gets a function for the progress, and returns an iterator like `each` of
+-- kvserver.admin.transfer.entries. Returns `count` and `warnings` (text -> the `first` key and the `count` of keys); or
+-- nil and the format in which the conversion must start again.
+local function convert(each_entry, format, options, out)
   local line <close> = progress.open()
   local skipped_bytes <const> = options.strip_prefix and #spelling.bytes(options.prefix or "") or 0
   local text_of <const>, warnings <const>, count, parts, bytes = format.entry, {}, 0, {}, 0
   out:write(format.first or "")
   local function on_block(share) line:show("converted %.0f%%", 100 * share) end
-  for stored_key, value, stored_flags, stored_ttl_ms in entries(on_block) do
+  for stored_key, value, _, details in each_entry(on_block) do
     local key <const> = skipped_bytes > 0 and spelling.of(spelling.bytes(stored_key):sub(skipped_bytes + 1))
       or stored_key
-    local flags <const> = stored_flags and not options.no_flags and stored_flags or nil
-    local ttl_ms <const> = stored_ttl_ms and not options.no_ttl and math.max(stored_ttl_ms, TTL_MS_MIN) or nil
+    local flags, ttl_ms = nil, nil
+    if details then flags, ttl_ms = marks_of(stored_key, details, options) end
     if key == "" then
       -- Without a value, the key only marks a folder, as in Consul.
       if value ~= "" then
@@ -71,11 +80,11 @@ local function convert(entries, format, options, out)
 end
 
 -- Writes the keys in the chosen format. Returns their number.
-local function write_keys(entries, out, options)
-  local done, wider = convert(entries, formats.by_name[options.format or "jsonl"], options, out)
+local function write_keys(each_entry, out, options)
+  local done, wider = convert(each_entry, formats.by_name[options.format or "jsonl"], options, out)
   while not done do
     out:clear()
-    done, wider = convert(entries, wider, options, out)
+    done, wider = convert(each_entry, wider, options, out)
   end
   for _, text in ipairs(values.sorted_keys(done.warnings)) do
     local keys <const> = done.warnings[text]
@@ -86,38 +95,14 @@ local function write_keys(entries, out, options)
 end
 
 local function export_cluster(connection, path, options)
-  local prefix <const> = options.prefix or ""
   local node <close> = endpoints.of_one_cluster(connection)
   local room <const> = space.new(node)
   local out <close> = spool.destination(path)
   local file <close> = spool.open()
-  local ttls <close> = spool.open()
   room:guard(out)
   room:guard(file)
-  room:guard(ttls)
-  local to <close> = link.open(node)
-  local index, moment, can_expire = options.at, options.at, not options.no_ttl
-  if options.at then
-    can_expire = listing.download_past(node, prefix, file, options.at) and can_expire
-  else
-    -- A key can only get a lease by a change. If there is none after this index, the history is not needed.
-    local without_leases <const> = can_expire and listing.index_without_leases(to)
-    index, moment = listing.download(node, prefix, file)
-    if without_leases and index <= without_leases then can_expire = false end
-  end
-  local ended <const> = can_expire and listing.download_ttls(to, prefix, ttls, moment, options.at ~= nil) or 0
-  local session_ttl <const> = options.at and listing.past_session_ttls(PERMANENT) or listing.session_ttls(to, PERMANENT)
-  local count <const> = write_keys(function(on_block)
-    return listing.entries_with_ttls(file, ttls, on_block, not options.no_ttl and session_ttl or nil)
-  end, out, options)
-  if options.at and count > 0 and not options.no_flags then
-    arguments.warn("an export with --at omits Consul's flags, and the sessions in a history that 0.11.0 has recorded; "
-      .. "a saved log (--from) has both")
-  end
-  if options.at and ended > 0 then
-    arguments.warn(("%d of the keys got ttl_ms %d, because their leases have ended, so they expire right after an "
-      .. "import; read a saved log with --from, which has their TTLs, or pass --no-ttl"):format(ended, TTL_MS_MIN))
-  end
+  local index <const> = entries.download(node, { prefix = options.prefix or "", at = options.at }, file)
+  local count <const> = write_keys(function(on_block) return entries.each(file, on_block) end, out, options)
   out:publish(room)
   return count, index
 end
@@ -127,10 +112,7 @@ local function export_saved(path, options)
   local out <close> = spool.destination(path)
   local state <close> = saved_state.open(options.from, options.at)
   room:guard(out)
-  local function on_endless(key)
-    if not options.no_ttl then listing.refuse_endless(key, PERMANENT) end
-  end
-  local count <const> = write_keys(function() return state:entries(options.prefix or "", on_endless) end, out, options)
+  local count <const> = write_keys(function() return state:entries(options.prefix or "") end, out, options)
   out:publish(room)
   return count, state.index
 end

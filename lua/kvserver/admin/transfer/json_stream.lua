@@ -4,8 +4,8 @@
 --     local stream <const> = json_stream.open(input)
 --     for line in stream:items() do print(line, stream:value().key) end
 --
--- Between these values, the file can have comments (#, // or /* */), and a comma before the closing bracket. Besides
--- `entries`, a stream has these methods, which are written in C:
+-- Between these values, the file can have comments (#, // or /* */), and a comma before the closing bracket. A
+-- stream has these methods, which are written in C:
 --
 --     line()         the number of the current line
 --     peek()         skips white space and comments, and returns the next byte; nil at the end of the file
@@ -17,18 +17,15 @@
 --     items()        an iterator over an array, which returns the line of each item
 --     fields()       an iterator over an object, which returns each name, its line, and the first byte of its value
 --     sequence()     like `items`, for the rest of the file; commas between its values are optional
+--     usual_entries(records)   the fast path of kvserver.admin.transfer.entries
 --
 -- In each step of an iterator, the caller must read the value.
-local json = require "kvserver.json"
 local transfer = require "kvserver.transfer"
-local types = require "kvserver.types"
 
 local M = {}
 
 --- The first bytes of an array and of an object, as `peek` returns them.
 M.ARRAY, M.OBJECT = string.byte("[{", 1, -1)
-
-local Stream <const> = transfer.json_stream_methods
 
 --- Begins to read a file from its start.
 -- @param input a source of kvserver.admin.transfer.source
@@ -36,23 +33,6 @@ local Stream <const> = transfer.json_stream_methods
 function M.open(input)
   input:rewind()
   return transfer.json_stream(input)
-end
-
---- Walks through a response to GET /v1/kv?recurse.
--- @param[opt] records a sorter of kvserver.transfer. Most entries then go there as by transfer.add_stored, and the
---   iterator returns only the others, among them the first
--- @treturn function an iterator that returns a key and its value; then its flags, `created` and `modified`, as digits;
---   then the session that holds the key, if there is one
-function Stream:entries(records)
-  local next_item <const>, next_usual <const> = self:items(), self:usual_entries(records)
-  return function()
-    local key <const>, value, flags, created, modified = next_usual()
-    if key then return key, value, flags, created, modified end
-    if not next_item() then return nil end
-    local entry <const> = self:value()
-    value = entry.Value ~= json.null and types.base64_decode(entry.Value) or ""
-    return entry.Key, value, entry.Flags, entry.CreateIndex, entry.ModifyIndex, entry.Session
-  end
 end
 
 return M

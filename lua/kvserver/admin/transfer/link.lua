@@ -21,6 +21,8 @@ local M = {}
 local RETRY_MS <const> = 10000 -- default time for the attempts of a request
 local OK <const>, REDIRECT <const> = 200, 307
 local MESSAGE_BYTES_MAX <const> = 300
+local TOO_OLD <const> = "unsupported: the node is too old for this command, so nothing was written; upgrade the "
+  .. "cluster, or use the kvctl of its version"
 local KINDS <const> = {
   [307] = "not_leader", [408] = "request_timeout", [429] = "too_many_requests", [500] = "no_leader",
   [502] = "bad_response", [503] = "not_ready", [504] = "timeout",
@@ -66,6 +68,9 @@ end
 function M.failure(response)
   local body <const> = json.decode(response.body)
   if type(body) == "table" and body.err_code then
+    if body.err_code == "bad_request" and tostring(body.err_msg):find "^whole: " then -- an unknown parameter
+      return errors.failure("unsupported", TOO_OLD)
+    end
     return errors.failure(body.err_code, ("%s: %s"):format(body.err_code, body.err_msg))
   end
   if is_page(response) then return errors.failure(KINDS[response.status], calls.unexpected(response)) end
@@ -152,14 +157,14 @@ end
 -- @param node the connection of a console
 -- @tparam string path the path and the query
 -- @param file a file or a stream of kvserver.admin.transfer.spool
--- @tparam[opt] table headers
+-- @tparam[opt] table request `headers`; or the `body` of a POST that only reads
 -- @treturn table the response; the file has its body only if the status is 200
-function M.download(node, path, file, headers)
+function M.download(node, path, file, request)
   local self <close> = M.open(node, file)
   local _ <close> = not file.is_terminal and progress.follow(function()
     return ("downloaded %.1f MB"):format(self.bytes / 1e6)
   end)
-  local response <const> = self:send("GET", path, { headers = headers })
+  local response <const> = self:send(request and request.body and "POST" or "GET", path, request)
   if is_page(response) then error(M.failure(response)) end
   return response
 end

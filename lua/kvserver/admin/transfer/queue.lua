@@ -46,6 +46,12 @@ function Queue:texts()
   end
 end
 
+--- Removes all texts.
+function Queue:clear()
+  if self.sizes_in_file[1] then self.file:clear() end
+  self.in_memory, self.bytes, self.sizes_in_file = {}, 0, {}
+end
+
 function Queue:__close()
   local _ <close> = self.file
 end

@@ -2,20 +2,20 @@
 --
 --     undo.run(node, "6..8", { prefix = "config/" }, print)   --> { keys = 2, added = 2, kept = 0, ... }
 --
--- The changes come from the history of a node, or from a saved log. Sorting brings those of each key together. A key
--- is written only if it is still as the entries have left it. Its version shows that, unless the key is missing. So the
--- later deletions are read, too: a key that was written and deleted again has changed since.
+-- Sorting brings the changes of each key together. A key is written only if it is still as the entries have left it.
+-- Its version shows that, unless the key is missing. So the later deletions are read, too: a key that was written and
+-- deleted again has changed since.
+--
+-- An entry that both deletes and writes keys may be a MOVE, after which the written keys have the only copies of the
+-- deleted values. So if such a value does not come back, the keys that may carry it stay, too.
 local arguments = require "kvserver.base.arguments"
-local catalog = require "kvserver.admin.saved_log.catalog"
 local common = require "kvserver.admin.commands.common"
+local entries = require "kvserver.admin.transfer.entries"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
-local job = require "kvserver.admin.transfer.job"
-local json = require "kvserver.json"
-local lookup = require "kvserver.admin.transfer.lookup"
 local past = require "kvserver.admin.transfer.past"
-local saved_changes = require "kvserver.admin.saved_log.changes"
-local saved_state = require "kvserver.admin.saved_log.state"
+local plan = require "kvserver.admin.transfer.plan"
+local queue = require "kvserver.admin.transfer.queue"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
@@ -23,90 +23,69 @@ local types = require "kvserver.types"
 
 local M = {}
 
--- A change: its key as a word, which has no NUL; its number; its index; the hash of its value, or 0 for a deletion;
--- 1 if the key had a lease or a session, or has expired; the offset and the size of the replaced value, or -1 if there
--- was none.
-local RECORD <const> = ">zi8i8i8Bi8i8"
-local POSTPONED <const> = "%d %d %d %s %s\n" -- the version, the offset and size of the value, the flags, and the key
-local GROUP_KEYS <const> = 1000 -- their present entries are read together
+-- A change: its key as a word, which has no NUL; its number; its index; the hash of its value, or 0 for a deletion; its
+-- bits; and of the replaced entry, the hash (0: none), offset and size of the value, and the flags.
+local RECORD <const> = ">zi8i8i8Bi8i8i8s1"
+local HAD_LEASE <const>, IS_OUTSIDE <const>, LACKS_DETAILS <const> = 1, 2, 4
+-- A key for the second pass: its fate; the key; its version; the offset (-1: none), size and flags of its earlier
+-- value. Its TRAIL follows: for each change by a move, the index, 1 for a deletion, and the hash of the value.
+local NOTE <const>, TRACE <const> = "<Bs4i8i8i8s1", "<i8Bi8"
+local IS_BACK <const>, STAYS <const>, IS_POSTPONED <const> = 1, 2, 3
+local WRITES <const>, DELETES <const> = 1, 2
+local GROUP_KEYS <const> = 5000 -- their present entries are read together
+local MISSING <const> = { modified = 0, hash = 0 }
 
-local function range_text(first, last)
-  return first == last and ("index %d"):format(first) or ("the indices %d to %d"):format(first, last)
-end
+local PARTIAL <const> = "to undo only the other keys, pass --partial (in Lua: partial = true)"
+local REASONS <const> = {
+  changed = { "a key has changed since", PARTIAL },
+  leased = { "a key has or had a lease or a session", PARTIAL },
+  carrying = { "a key may have the only copy of a moved value whose source is kept or outside the prefix", PARTIAL },
+}
 
 -- ---- collecting the changes ----
 
-local function add_change(run, index, change)
+local function add_change(run, index, change, is_outside)
   local is_later <const> = index > run.last
   if is_later and change.op ~= "delete" then return end
-  local previous <const>, offset, size = not is_later and change.previous or nil, -1, 0
-  if previous then
-    offset, size, run.values_bytes = run.values_bytes, #previous.value, run.values_bytes + #previous.value
-    run.values:write(previous.value)
+  local previous <const>, offset, bits = not is_later and change.previous or {}, run.values_bytes, 0
+  local value <const> = not is_outside and previous.value or ""
+  run.values:write(value)
+  run.values_bytes, run.count = offset + #value, run.count + 1
+  if not is_later then
+    run.effects[index] = (run.effects[index] or 0) | (change.value and WRITES or DELETES)
+    run.has_changes = run.has_changes or not is_outside
   end
-  local had_lease <const> = change.reason == "expired" or previous and (previous.lease or previous.session)
-  run.count, run.has_changes = run.count + 1, run.has_changes or not is_later
+  if change.reason == "expired" or previous.lease or previous.session then bits = HAD_LEASE end
+  if is_outside then bits = bits | IS_OUTSIDE end
+  if previous.details_unknown then bits = bits | LACKS_DETAILS end
   run.records:add(RECORD:pack(spelling.to_word(change.key), run.count, index,
-    change.value and types.hash(change.value) or 0, had_lease and 1 or 0, offset, size))
+    change.value and types.hash(change.value) or 0, bits, previous.value and types.hash(previous.value) or 0, offset,
+    #value, previous.flags or ""))
   run.work.line:show("read %d changes", run.count)
 end
 
--- Notes that the changes of some indices are unknown. Raises an error if they include entries to undo.
-local function add_gap(run, first, last, source, advice)
-  if first <= run.last then
-    errors.raise("compacted", ("%s lacks the changes at %s, so nothing was written; %s"):format(source,
-      range_text(first, math.min(last, run.last)), advice))
-  end
-  run.gap = run.gap or range_text(first, last)
-end
-
--- Reads the changes after an index from the node, up to the index `now`.
-local function read_node(run, node, after, now)
-  local function on_change(index, change) add_change(run, index, change) end
-  while after < now do
-    local what <const> = { prefix = run.prefix, after = after, previous = after < run.last }
-    local reached, first_kept <const> = past.read(node, what, on_change)
-    if not reached then
-      reached = math.max(first_kept - 1, after + 1)
-      add_gap(run, after + 1, reached, "the node's history", "try another member, or read a saved log with --from")
-    end
-    after = reached
-  end
-end
-
--- Reads the changes from a saved log. Returns the index up to which it has them.
-local function read_saved(run, path, cluster)
-  local saved <const> = catalog.read(catalog.choose(path))
-  if saved.cluster and saved.cluster ~= cluster then
-    error(("%s is the saved log of the cluster %s, but the nodes belong to the cluster %s, so the indices do not "
-      .. "match; use kvctl export --from, and import --keep-existing"):format(path, saved.cluster, cluster), 0)
-  end
-  local advice <const> = ("kvserver --inspect %s lists what it has. For recent entries, leave out --from"):format(path)
-  local function on_gap(first, last) add_gap(run, first, last, "the saved log", advice) end
-  if saved.last_index < run.last then on_gap(math.max(saved.last_index + 1, run.first), run.last) end
-  return saved_changes.list({ from = path, prefix = run.prefix, since = { index = run.first }, on_gap = on_gap },
-    function(page)
-      for _, change in ipairs(page) do add_change(run, change.index, change) end
-    end)
-end
-
--- ---- deciding ----
-
--- Returns an iterator over the keys that the entries have changed. It gives a table with `key`; `offset` and `size` of
--- the earlier value; `index` and `hash` of the last change by the entries; `had_lease`; and `is_deleted_later`.
+-- Returns an iterator over the keys that the entries have changed. It gives a table with `key`; `old_hash`, `offset`,
+-- `size` and `flags` of the earlier entry; `index` and `hash` of the last change by the entries; `bits`; `trail`; and
+-- `is_deleted_later`.
 local function each_key(run)
   local next_record <const> = run.records:each()
   local record = next_record()
   return function()
     local found, word_of_found = nil, nil
     while record do
-      local word <const>, _, index, hash, had_lease, offset, size = RECORD:unpack(record)
+      local word <const>, _, index, hash, bits, old_hash, offset, size, flags = RECORD:unpack(record)
       if found and word ~= word_of_found then return found end
-      if index > run.last then
-        if found then found.is_deleted_later = true end
-      else
-        found, word_of_found = found or { key = spelling.from_word(word), offset = offset, size = size }, word
-        found.index, found.hash, found.had_lease = index, hash, found.had_lease or had_lease == 1
+      if index <= run.last then
+        word_of_found, found = word, found or {
+          key = spelling.from_word(word), old_hash = old_hash, offset = old_hash ~= 0 and offset or -1, size = size,
+          flags = flags ~= "" and flags or nil, bits = 0, trail = {},
+        }
+        found.index, found.hash, found.bits = index, hash, found.bits | bits
+        if run.effects[index] == WRITES | DELETES or hash == 0 and found.trail[1] then
+          table.insert(found.trail, TRACE:pack(index, hash == 0 and 1 or 0, hash == 0 and old_hash or hash))
+        end
+      elseif found then
+        found.is_deleted_later = true
       end
       record = next_record()
     end
@@ -114,89 +93,141 @@ local function each_key(run)
   end
 end
 
-local function earlier_value(run, change)
-  if change.offset < 0 then return nil end
-  files.seek(run.values.stream, run.values.name, "set", change.offset)
-  return change.size == 0 and "" or assert(run.values:read(change.size))
+-- ---- the first pass: each key alone ----
+
+local function earlier_value(run, offset, size)
+  if offset < 0 then return nil end
+  files.seek(run.values.stream, run.values.name, "set", offset)
+  return size == 0 and "" or assert(run.values:read(size))
+end
+
+local function keep(run, key, cause)
+  run.kept_for[cause] = run.kept_for[cause] + 1
+  run.work:keep(key, not run.is_partial and REASONS[cause] or nil)
 end
 
 -- The hash protects against a saved log from before a rollback, in which an index can mean another entry.
 local function is_unchanged(change, entry)
   if change.hash == 0 then return entry.modified == 0 and not change.is_deleted_later end
-  return entry.modified == change.index and types.hash(entry.value) == change.hash
+  return entry.modified == change.index and entry.hash == change.hash
 end
 
-local function postpone(file, change, entry, flags)
-  file:write(POSTPONED:format(entry.modified, change.offset, change.size, flags or "", types.json_string(change.key)))
-end
-
+-- Returns the fate of a key. Only a missing key gets its step at once, because that cannot lose a value.
 local function decide(run, change, entry)
-  local value <const> = earlier_value(run, change)
-  if not value and not entry.value then return end
-  -- A node's history has no flags, so without a saved log, a key keeps those that it has.
-  local flags, was_held = entry.flags, false
-  if value and run.state then flags, was_held = run.state:marks(change.key) end
-  local can_restore <const> = is_unchanged(change, entry)
-  if change.had_lease or was_held or entry.lease or entry.session then
-    run.leased = run.leased + 1
-    run.work:keep(change.key)
-  elseif value == entry.value and (flags == entry.flags or not can_restore) then
-    return
-  elseif not can_restore then
-    run.work:keep(change.key)
-  elseif not entry.value then
-    run.restores_keys = true
-    run.work:step { { key = change.key, modified = 0, value = value, flags = flags } }
-  elseif value then
-    postpone(run.overwrites, change, entry, flags)
-  else
-    postpone(run.deletions, change, entry)
+  local has_old_value <const> = entry.hash == change.old_hash
+  local left_alone <const> = has_old_value and IS_BACK or STAYS
+  if change.bits & IS_OUTSIDE ~= 0 then return left_alone end
+  run.keys = run.keys + 1
+  if has_old_value and entry.modified == 0 then return IS_BACK end
+  if change.bits & LACKS_DETAILS ~= 0 then
+    errors.raise("compacted", ("%s: an older version has recorded this change without the flags and the session, so "
+      .. "nothing was written; read a saved log with --from"):format(spelling.quote(change.key)))
   end
+  local had_lease <const>, can_restore <const> = change.bits & HAD_LEASE ~= 0, is_unchanged(change, entry)
+  -- A lease cannot come back, so any lease counts if somebody has restored the key since.
+  local has_old_life <const> = had_lease == entry.has_lease and not (had_lease and can_restore)
+  if has_old_value and entry.flags == change.flags and has_old_life then return IS_BACK end
+  if had_lease or entry.has_lease or not can_restore then
+    keep(run, change.key, (had_lease or entry.has_lease) and "leased" or "changed")
+    return left_alone
+  end
+  if entry.modified ~= 0 then return IS_POSTPONED end
+  run.restores_keys = true
+  run.work:step { {
+    key = change.key, modified = 0, value = earlier_value(run, change.offset, change.size), flags = change.flags,
+  } }
+  return IS_BACK
 end
 
--- Overwrites follow the restored keys, and deletions come last. If the undo of a move is interrupted, no value is then
--- missing from both places.
-local function add_postponed(run, file)
-  run.work:fence()
-  file:rewind()
-  for line in function() return file:read "l" end do
-    local modified <const>, offset, size, flags, key = line:match "^(%d+) (%S+) (%d+) (%d*) (.*)$"
-    local value <const> = earlier_value(run, { offset = math.tointeger(offset), size = math.tointeger(size) })
-    run.work:step { {
-      key = json.decode(key), modified = math.tointeger(modified), value = value, deletes = not value,
-      flags = flags ~= "" and flags or nil,
-    } }
-  end
-end
-
--- Returns the number of the keys that the entries have changed.
-local function decide_all(run)
-  local next_change <const>, count = each_key(run), 0
+local function decide_each(run, node)
+  local next_change <const> = each_key(run)
   run.values:rewind()
   repeat
-    local changes <const>, keys <const> = {}, {}
-    while #keys < GROUP_KEYS do
-      local change <const> = next_change()
-      if not change then break end
-      changes[#changes + 1], keys[#keys + 1] = change, change.key
+    local changes <const>, keys <const>, present <const> = {}, {}, {}
+    for change in next_change do
+      if change.bits & IS_OUTSIDE == 0 or change.trail[1] then
+        changes[#changes + 1], keys[#keys + 1] = change, change.key
+      end
+      if #keys == GROUP_KEYS then break end
     end
-    for _, entry, at in lookup.each(run.work.to, keys) do decide(run, changes[at], entry) end
-    count = count + #keys
-    run.work.line:show("checked %d keys", count)
+    entries.lookup(node, keys, function(key, value, modified, details)
+      local has_lease <const> = details.lease ~= nil or details.session ~= nil
+      present[key] = { modified = modified, hash = types.hash(value), flags = details.flags, has_lease = has_lease }
+    end)
+    for _, change in ipairs(changes) do
+      local entry <const> = present[change.key] or MISSING
+      local fate <const> = decide(run, change, entry)
+      if fate == IS_POSTPONED or change.trail[fate == STAYS and 1 or 2] then
+        run.notes:push(NOTE:pack(fate, change.key, entry.modified, change.offset, change.size, change.flags or "")
+          .. table.concat(change.trail))
+      end
+    end
+    run.work.line:show("checked %d keys", run.keys)
   until #keys < GROUP_KEYS
-  add_postponed(run, run.overwrites)
-  add_postponed(run, run.deletions)
-  return count
+end
+
+-- ---- the second pass: the moves ----
+
+-- Follows the trail of a key. `lost` maps the index of a move to the set of the hashes of its deleted values that do
+-- not come back. With `stays`, the key itself does not come back. Returns whether the key must not be deleted, whether
+-- it must not be overwritten, and whether `lost` has grown.
+local function follow_trail(note, at, lost, stays)
+  local is_from_move, has_lost_value, has_grown = false, false, false
+  while at <= #note do
+    local index, deletes, hash
+    index, deletes, hash, at = TRACE:unpack(note, at)
+    if deletes == 0 then
+      is_from_move, has_lost_value = is_from_move or lost[index] ~= nil, has_lost_value or (lost[index] or {})[hash]
+    else
+      if stays or is_from_move then
+        lost[index] = lost[index] or {}
+        has_grown, lost[index][hash] = has_grown or not lost[index][hash], true
+      end
+      is_from_move, has_lost_value = false, false
+    end
+  end
+  return is_from_move, has_lost_value, has_grown
+end
+
+-- Returns whether a key may carry a lost value, and whether `lost` has grown.
+local function judge(note, lost)
+  local fate <const>, _, _, offset <const>, _, _, at <const> = NOTE:unpack(note)
+  local is_from_move <const>, has_lost_value <const>, has_grown <const> = follow_trail(note, at, lost, fate == STAYS)
+  local carries <const> = fate == IS_POSTPONED and (has_lost_value or offset < 0 and is_from_move)
+  return carries, carries and select(3, follow_trail(note, at, lost, true)) or has_grown
+end
+
+-- A key that stays can be the source of an earlier move, so the search repeats until it finds no further lost value.
+local function decide_postponed(run)
+  local lost <const> = {}
+  repeat
+    local has_grown = false
+    for note in run.notes:texts() do has_grown = select(2, judge(note, lost)) or has_grown end
+  until not has_grown
+  for note in run.notes:texts() do
+    local fate <const>, key, modified, offset, size, flags = NOTE:unpack(note)
+    if judge(note, lost) then
+      keep(run, key, "carrying")
+    elseif fate == IS_POSTPONED then
+      local value <const> = earlier_value(run, offset, size)
+      run.work:step({ {
+        key = key, modified = modified, value = value, deletes = not value, flags = flags ~= "" and flags or nil,
+      } }, "overwrites")
+    end
+  end
 end
 
 -- ---- the command ----
 
---- Reads the argument of undo.
--- @tparam integer|string entries a log index, or "FIRST..LAST"
--- @treturn ?integer the first index; nil if the argument is wrong
+--- Reads the argument of undo, and checks its options.
+-- @tparam integer|string range a log index, or "FIRST..LAST"
+-- @tparam table options `prefix`, `from`
+-- @treturn ?integer the first index; nil if something is wrong
 -- @treturn integer|string the last index, or what is wrong
-function M.range_of(entries)
-  local text <const> = tostring(math.tointeger(entries) or entries)
+function M.range_of(range, options)
+  if options.prefix == "" then return nil, "prefix: empty, so nothing was undone; for all keys, leave it out" end
+  if options.from == "" then return nil, "from: expected a path, got an empty string" end
+  local text <const> = tostring(math.tointeger(range) or range)
   local from <const>, to <const> = text:match "^(%d+)%.%.(%d+)$"
   local single <const> = text:match "^%d+$"
   local first <const>, last <const> = math.tointeger(from or single), math.tointeger(to or single)
@@ -206,15 +237,14 @@ end
 
 --- Undoes log entries. Raises an error if that fails.
 -- @param node the connection of a console (see kvserver.tools.session.node)
--- @tparam integer|string entries see M.range_of
--- @tparam table options `prefix`, `from`, `dry_run`
--- @tparam function on_changes see `finish` in kvserver.admin.transfer.job
--- @treturn table the result of that method; `keys`, the number of the keys that the entries have changed; and `leased`,
---   how many of the kept ones have or had a lease or a session
-function M.run(node, entries, options, on_changes)
-  local first <const>, last <const> = M.range_of(entries)
+-- @tparam integer|string range see M.range_of
+-- @tparam table options `prefix`, `from`, `partial`, `dry_run`, `diff`
+-- @tparam function on_changes see `finish` in kvserver.admin.transfer.plan
+-- @treturn table the result of that method; `keys`, the number of the keys that the entries have changed; and
+--   `kept_for`, how many were kept because they are `changed`, `leased` or `carrying` a moved value
+function M.run(node, range, options, on_changes)
+  local first <const>, last <const> = M.range_of(range, options)
   if not first then error(last, 0) end
-  if options.from == "" then error("from: expected a path, got an empty string", 0) end
   local http <const>, prefix <const> = node:http(), options.prefix or ""
   local probe <const> = { prefix = prefix, limit = 1, keys_only = true }
   local page <const>, why <const> = common.checked(http:scan(common.merged(common.LINEARIZABLE, probe)))
@@ -223,29 +253,30 @@ function M.run(node, entries, options, on_changes)
   end
   local now <const> = (page or error(why, 0)).index
   if last > now then error(("the cluster has not reached index %d; its last index is %d"):format(last, now), 0) end
-  local work <close> = job.open(node, "undo")
+  local work <close> = plan.open(node, "undo")
   local records <close> = sorter.open()
   local values <close> = spool.open()
-  local overwrites <close> = spool.open()
-  local deletions <close> = spool.open()
+  local notes <close> = queue.new()
   local run <const> = {
-    first = first, last = last, prefix = prefix, work = work, records = records, values = values, values_bytes = 0,
-    overwrites = overwrites, deletions = deletions, count = 0, leased = 0,
+    last = last, is_partial = options.partial, work = work, records = records, values = values, values_bytes = 0,
+    notes = notes, effects = {}, count = 0, keys = 0, kept_for = { changed = 0, leased = 0, carrying = 0 },
   }
-  read_node(run, node, options.from and read_saved(run, options.from, http.last_cluster) or first - 1, now)
+  local gap <const> = past.read(node, {
+    first = first, last = last, now = now, prefix = prefix, readable = work.readable, from = options.from,
+    cluster = http.last_cluster,
+  }, function(...) add_change(run, ...) end)
   if not run.has_changes then
     errors.raise("not_found", ("no key%s has changed at %s; kvctl history lists the changes"):format(
-      prefix ~= "" and " with this prefix" or "", range_text(first, last)))
+      prefix ~= "" and " with this prefix" or "", past.range_text(first, last)))
   end
-  local state <close> = options.from and saved_state.before(options.from, first)
-  run.state = state
-  local count <const> = decide_all(run)
-  if run.gap and run.restores_keys then
+  decide_each(run, node)
+  decide_postponed(run)
+  if gap and run.restores_keys then
     arguments.warn(("the changes at %s are unknown; a key that was written and deleted again there comes back, too")
-      :format(run.gap))
+      :format(gap))
   end
-  local result <const> = work:finish(options.dry_run, on_changes)
-  result.keys, result.leased = count, run.leased
+  local result <const> = work:finish { dry_run = options.dry_run, diff = options.diff, on_changes = on_changes }
+  result.keys, result.kept_for = run.keys, run.kept_for
   return result
 end
 

@@ -1,19 +1,21 @@
 /* kvserver.replica: a bare state machine that applies the entries of a saved log to a backup. It has no clock, so no
  * lease expires during a replay. `entries` are encoded as in httpapi/native/backup_log.c.
  *
- *   local r <close> = replica.new([key, is_prefix])   with arguments, `apply` can list the changes of these keys
+ *   local r <close> = replica.new()
  *   r:load(path) -> true | nil, status, message       reads a backup (server/backup_file.h)
  *   r:state() -> the applied index, and the digest
  *   r:raise_level(level)                              a backup has a lower command level than its cluster had
- *   r:apply(entries, after, last [, since]) -> changes | nil, message
- *     `entries` follow the index `after`. Applies those that the state lacks, up to the index `last`. `changes` has the
- *     changes from the index `since` on, each packed as replica.CHANGE: the index, the kind (0: put, 1: delete,
- *     2: expire), the token's name, the key, the value, and the previous created (0: none), modified, lease and value
+ *   r:list(key, is_prefix, since, all_until)          lets `apply` list the changes of these keys from the index `since`
+ *                                                     on, and up to the index `all_until` those of all keys; after `load`
+ *   r:apply(entries, after, last, on_changes) -> true | nil, message
+ *     `entries` follow the index `after`. Applies those that the state lacks, up to the index `last`. `on_changes` gets
+ *     the listed changes in pieces, and must not yield. Each is packed as replica.CHANGE: the index, the kind (0: put,
+ *     1: delete, 2: expire), the token's name, the key, the value, and of the previous entry created (0: there was none),
+ *     modified, lease, flags, whether a session held it, and the value
  *   r:hold()                                          keeps the present state for `scan` and `write`
  *   r:scan(prefix, after, before, reverse, limit, bytes_max) -> {{key =, value =, created =, modified =, lease =,
- *                                                                flags =, is_held =, session_ms =}, ...}, more
- *     `session_ms` is the TTL of a session whose end deletes the key; 0 if that session has no TTL
- *   r:lease_ttl_ms(lease) -> the whole TTL of a lease; nil if it has ended
+ *                                                                flags =, ttl_ms =, session =}, ...}, more
+ *     The entries are like those of GET /kv?whole=true
  *   r:write(file) -> true | nil, message              writes a backup to a Lua file
  *
  *   replica.measure(entries, count) -> the number of entries, and the fingerprints of the last `count`; nil if the last
@@ -30,10 +32,7 @@
 #include "script/bindings/lua_values.h"
 #include "server/backup_file.h"
 
-enum { RECLAIM_STEPS = 1 << 20, HISTORY_KEPT_BYTES = 1 << 20, TOKEN_NUMBER_CHARS = 24 };
-
-/* The history must hold all changes of one command, and a deletion can have the size of the whole store. */
-#define HISTORY_BYTES_MAX (UINT64_C(1) << 60)
+enum { RECLAIM_STEPS = 1 << 20, PIECE_BYTES = 1 << 20, TOKEN_NUMBER_CHARS = 24 };
 
 static const char *const replica_type = "kvserver.replica";
 
@@ -43,8 +42,11 @@ struct replica {
   struct kvsm_snapshot *snapshot; /* the same state */
   struct buffer key;              /* the key or prefix whose changes are listed */
   bool is_prefix;
-  struct buffer changes;
-  struct buffer tokens; /* the encoded list of the index `tokens_index` */
+  uint64_t since, all_until;
+  uint64_t index;          /* of the command that is being applied */
+  struct bytes token_name; /* of that command */
+  struct buffer changes;   /* the piece that `on_changes` gets next */
+  struct buffer tokens;    /* the encoded list of the index `tokens_index` */
   uint64_t tokens_index;
 };
 
@@ -55,14 +57,10 @@ static struct replica *check_replica(lua_State *L) {
 }
 
 static int replica_new(lua_State *L) {
-  const bool lists_changes = !lua_isnoneornil(L, 1), is_prefix = lua_toboolean(L, 2);
-  const struct bytes key = lists_changes ? lua_check_bytes(L, 1) : bytes_of("");
   struct replica *replica = lua_newuserdatauv(L, sizeof *replica, 0);
-  *replica = (struct replica){.is_prefix = is_prefix};
+  *replica = (struct replica){.since = UINT64_MAX};
   luaL_setmetatable(L, replica_type);
   replica->sm = kvsm_create();
-  buffer_append_bytes(&replica->key, key);
-  if (lists_changes) kvsm_keep_history(replica->sm, HISTORY_BYTES_MAX);
   return 1;
 }
 
@@ -129,34 +127,44 @@ static bool is_listed(const struct replica *replica, struct bytes key) {
   return bytes_equal(key, wanted);
 }
 
-/* Appends the changes of the command that was just applied to replica->changes. */
-static void list_changes(struct replica *replica, const struct history *history, uint64_t index, uint64_t token) {
-  struct history_cursor cursor = history_seek(history, index - 1);
+static void on_change(void *context, const struct change *change, const struct entry *previous) {
+  static const struct entry missing;
+  struct replica *replica = context;
   struct buffer *out = &replica->changes;
-  struct bytes name = {0};
-  char scratch[TOKEN_NUMBER_CHARS];
-  struct change change;
-  struct entry previous;
-  while (history_next(history, &cursor, index, &change)) {
-    if (!is_listed(replica, change.key)) continue;
-    if (name.len == 0) name = token_name(replica, token, scratch);
-    CHECK(history_previous(history, index, &change, &previous));
-    buffer_append_le(out, index, 8);
-    buffer_append_le(out, change.kind, 1);
-    append_sized(out, name);
-    append_sized(out, change.key);
-    append_sized(out, change.value);
-    buffer_append_le(out, previous.versions.created, 8);
-    buffer_append_le(out, previous.versions.modified, 8);
-    buffer_append_le(out, previous.versions.lease, 8);
-    append_sized(out, previous.value);
-  }
+  if (replica->index < replica->since) return;
+  if (replica->index > replica->all_until && !is_listed(replica, change->key)) return;
+  if (previous == NULL) previous = &missing;
+  buffer_append_le(out, replica->index, 8);
+  buffer_append_le(out, change->kind, 1);
+  append_sized(out, replica->token_name);
+  append_sized(out, change->key);
+  append_sized(out, change->value);
+  buffer_append_le(out, previous->versions.created, 8);
+  buffer_append_le(out, previous->versions.modified, 8);
+  buffer_append_le(out, previous->versions.lease, 8);
+  buffer_append_le(out, previous->details.flags, 8);
+  buffer_append_le(out, previous->details.holder.exists, 1);
+  append_sized(out, previous->value);
 }
 
-static void trim_history(struct kvsm *sm, const struct history *history) {
-  if (history_bytes(history) + history_previous_bytes(history) <= HISTORY_KEPT_BYTES) return;
-  kvsm_keep_history(sm, 1);
-  kvsm_keep_history(sm, HISTORY_BYTES_MAX);
+static int replica_list(lua_State *L) {
+  struct replica *replica = check_replica(L);
+  buffer_clear(&replica->key);
+  buffer_append_bytes(&replica->key, lua_check_bytes(L, 2));
+  replica->is_prefix = lua_toboolean(L, 3);
+  replica->since = lua_check_natural(L, 4);
+  replica->all_until = lua_check_natural(L, 5);
+  kvsm_observe(replica->sm, (struct kvsm_observer){on_change, replica});
+  return 0;
+}
+
+/* Calls the argument `on_changes` of `apply`. */
+static void pass_changes(lua_State *L, struct replica *replica) {
+  if (replica->changes.len == 0) return;
+  lua_pushvalue(L, 5);
+  lua_buffer_push_string(L, &replica->changes);
+  buffer_clear(&replica->changes);
+  lua_call(L, 1, 0);
 }
 
 /* ---- applying ---- */
@@ -170,13 +178,22 @@ static bool next_entry(struct bytes *entries, uint64_t *term, struct bytes *comm
   return true;
 }
 
+static void apply_command(lua_State *L, struct replica *replica, uint64_t index, const struct command *command) {
+  char scratch[TOKEN_NUMBER_CHARS];
+  struct apply_result result;
+  replica->index = index;
+  if (index >= replica->since) replica->token_name = token_name(replica, command->token, scratch);
+  for (bool is_done = false; !is_done;) {
+    is_done = kvsm_apply_part(replica->sm, index, command, false, &result);
+    if (replica->changes.len >= PIECE_BYTES) pass_changes(L, replica);
+  }
+}
+
 static int replica_apply(lua_State *L) {
   struct replica *replica = check_replica(L);
   struct kvsm *sm = replica->sm;
   struct bytes entries = lua_check_bytes(L, 2), encoded;
   const uint64_t after = lua_check_natural(L, 3), last = lua_check_natural(L, 4), applied = kvsm_last_applied(sm);
-  const uint64_t since = lua_isnoneornil(L, 5) ? UINT64_MAX : lua_check_natural(L, 5);
-  const struct history *history = kvsm_history(sm);
   uint64_t term;
   luaL_argcheck(L, after <= applied, 3, "expected no gap before the entries");
   buffer_clear(&replica->changes);
@@ -190,16 +207,15 @@ static int replica_apply(lua_State *L) {
       lua_pushfstring(L, "this version does not know the command at index %I; use a newer one", (LUAI_UACINT)index);
       return 2;
     } else if (index > applied) {
-      kvsm_apply(sm, index, &command);
-      if (history != NULL && index >= since) list_changes(replica, history, index, command.token);
-      if (history != NULL) trim_history(sm, history);
+      apply_command(L, replica, index, &command);
     } else if (command.op == OP_LEVEL) { /* the backup has all effects of this entry except the level itself */
       kvsm_raise_level(sm, (uint32_t)command.level);
     }
   }
   while (kvsm_reclaim(sm, RECLAIM_STEPS))
     continue;
-  lua_buffer_push_string(L, &replica->changes);
+  pass_changes(L, replica);
+  lua_pushboolean(L, true);
   return 1;
 }
 
@@ -241,8 +257,8 @@ static const struct replica *check_held(lua_State *L) {
   return replica;
 }
 
-static void push_entry(lua_State *L, const struct kvsm_view *view, const struct entry *entry) {
-  const struct key_marks marks = kvsm_view_marks(view, entry->key);
+static void push_entry(lua_State *L, const struct entry *entry) {
+  const struct key_details *details = &entry->details;
   lua_createtable(L, 0, 4);
   lua_push_bytes(L, entry->key);
   lua_setfield(L, -2, "key");
@@ -250,13 +266,20 @@ static void push_entry(lua_State *L, const struct kvsm_view *view, const struct 
   lua_setfield(L, -2, "value");
   lua_set_integer(L, "created", entry->versions.created);
   lua_set_integer(L, "modified", entry->versions.modified);
-  if (entry->versions.lease != 0) lua_set_integer(L, "lease", entry->versions.lease);
-  if (marks.flags != 0) lua_set_integer(L, "flags", marks.flags);
-  if (!session_id_is_set(marks.holder)) return;
-  struct session session;
-  lua_set_boolean(L, "is_held", true);
-  if (kvsm_view_session_from(view, marks.holder, &session) && session.deletes_keys)
-    lua_set_integer(L, "session_ms", session.ttl_ms);
+  if (entry->versions.lease != 0) {
+    lua_set_integer(L, "lease", entry->versions.lease);
+    lua_set_integer(L, "ttl_ms", details->ttl_ms);
+  }
+  if (details->flags != 0) {
+    char digits[sizeof "18446744073709551615"];
+    snprintf(digits, sizeof digits, "%" PRIu64, details->flags);
+    lua_set_string(L, "flags", digits);
+  }
+  if (!details->holder.exists) return;
+  lua_createtable(L, 0, 2);
+  lua_set_string(L, "behavior", details->holder.deletes_keys ? "delete" : "release");
+  lua_set_integer(L, "ttl_ms", details->holder.ttl_ms);
+  lua_setfield(L, -2, "session");
 }
 
 static int replica_scan(lua_State *L) {
@@ -269,23 +292,17 @@ static int replica_scan(lua_State *L) {
   struct entry entry;
   bool more = false;
   key_walk_begin(&walk, view, &nothing, key_walk_range(prefix, after, before, lua_buffer_push(L)), is_descending);
+  walk.reads_details = true;
   lua_newtable(L);
   for (uint64_t count = 0, bytes = 0; key_walk_next(&walk, &entry) == WALK_FOUND; count++) {
     more = count == limit || bytes >= bytes_max;
     if (more) break;
     bytes += entry.key.len + entry.value.len;
-    push_entry(L, view, &entry);
+    push_entry(L, &entry);
     lua_rawseti(L, -2, (lua_Integer)count + 1);
   }
   lua_pushboolean(L, more);
   return 2;
-}
-
-static int replica_lease_ttl_ms(lua_State *L) {
-  struct kvsm_lease lease;
-  if (!kvsm_lease(check_replica(L)->sm, lua_check_natural(L, 2), &lease)) return 0;
-  lua_pushinteger(L, (lua_Integer)lease.ttl_ms);
-  return 1;
 }
 
 static enum status write_chunk(void *file, struct bytes chunk) {
@@ -300,22 +317,16 @@ static int replica_write(lua_State *L) {
 }
 
 int luaopen_kvserver_replica(lua_State *L) {
-  static const luaL_Reg methods[] = {{"load", replica_load},
-                                     {"state", replica_state},
-                                     {"lease_ttl_ms", replica_lease_ttl_ms},
-                                     {"raise_level", replica_raise_level},
-                                     {"apply", replica_apply},
-                                     {"hold", replica_hold},
-                                     {"scan", replica_scan},
-                                     {"write", replica_write},
-                                     {"close", replica_close},
-                                     {"__gc", replica_close},
-                                     {"__close", replica_close},
-                                     {NULL, NULL}};
+  static const luaL_Reg methods[] = {{"load", replica_load},     {"state", replica_state},
+                                     {"list", replica_list},     {"raise_level", replica_raise_level},
+                                     {"apply", replica_apply},   {"hold", replica_hold},
+                                     {"scan", replica_scan},     {"write", replica_write},
+                                     {"close", replica_close},   {"__gc", replica_close},
+                                     {"__close", replica_close}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"new", replica_new}, {"measure", measure}, {NULL, NULL}};
   lua_register_type(L, replica_type, methods);
   luaL_newlib(L, functions);
   lua_set_integer(L, "DIGEST_VERSION", KVSM_DIGEST_VERSION);
-  lua_set_string(L, "CHANGE", "<i8 B s4 s4 s4 i8 i8 i8 s4");
+  lua_set_string(L, "CHANGE", "<i8 B s4 s4 s4 i8 i8 i8 i8 B s4");
   return 1;
 }

@@ -7,8 +7,8 @@
 
 #include "base/bytes.h"
 
-/* The records of a key are sorted in this order. */
-enum origin { ORIGIN_FILE = 1, ORIGIN_STORED, ORIGIN_EXPIRES };
+/* The records of a key are sorted in this order. A key of the cluster has one of the last two. */
+enum origin { ORIGIN_FILE = 1, ORIGIN_PERMANENT, ORIGIN_EXPIRING };
 
 struct compared_key {
   enum origin origin;
@@ -16,6 +16,7 @@ struct compared_key {
   struct bytes value;
   struct bytes flags, ttl_ms; /* digits; empty if the key has none */
   uint64_t line, position;    /* in the file */
+  uint64_t modified;          /* in the cluster */
 };
 
 /* Adds the record of a key to the sorter at `sorter`. Borrows `key`, and overwrites `scratch`. */

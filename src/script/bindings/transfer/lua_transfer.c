@@ -36,5 +36,6 @@ int luaopen_kvserver_transfer(lua_State *L) {
   lua_transfer_add_sorter(L);
   lua_transfer_add_comparison(L);
   lua_transfer_add_items(L);
+  lua_transfer_add_steps(L);
   return 1;
 }

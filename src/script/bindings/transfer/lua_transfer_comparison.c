@@ -1,10 +1,9 @@
 /* The records of comparison.h, and their functions for lua/kvserver/admin/transfer/comparison.lua:
  *
- *   add_stored(sorter, key, value, flags) adds a key of the cluster, as its real bytes
- *   add_expiring(sorter, key) adds that this key has a TTL or a lease
+ *   add_stored(sorter, key, value, modified, flags, expires) adds a key of the cluster, as its real bytes
  *   changes(sorter, on_repeated) -> an iterator over the keys in byte order. It returns the spelling of a key, what an
- *       import does to it, and its first position in the file. on_repeated(spelling, line, first_line, is_same) is
- *       called for each further line that has the key
+ *       import does to it, its first position in the file, and its version in the cluster.
+ *       on_repeated(spelling, line, first_line, is_same) is called for each further line that has the key
  *   counts(sorter, on_repeated) -> a similar iterator that returns only how many keys each of its steps has passed */
 #include "base/hash.h"
 #include "script/bindings/lua_values.h"
@@ -13,15 +12,15 @@
 #include "script/bindings/transfer/transfer.h"
 #include "types/key.h"
 
-/* A record is the key, a NUL, the origin, and three numbers: the line, the hash of the content, and the position. In
- * the key, the bytes 0 and 1 become 1 1 and 1 2. These escapes and the big-endian numbers keep the order. */
+/* A record is the key, a NUL, the origin, and three numbers: the line, the hash of the content, and the position or
+ * the version. In the key, the bytes 0 and 1 become 1 1 and 1 2. These escapes and the big-endian numbers keep the order. */
 enum { ESCAPE = 1, NUMBER_BYTES = 8, TAIL_BYTES = 2 + 3 * NUMBER_BYTES };
 enum { KEYS_PER_COUNT = 10000 };
 
 struct record {
   struct bytes escaped_key;
   enum origin origin;
-  uint64_t line, hash, position;
+  uint64_t line, hash, position_or_version;
 };
 
 static uint8_t *store_number(uint8_t *at, uint64_t number) {
@@ -53,7 +52,8 @@ void comparison_add(lua_State *L, int sorter, const struct compared_key *key, st
   }
   *at++ = 0;
   *at++ = (uint8_t)key->origin;
-  at = store_number(store_number(store_number(at, key->line), hash_of(key)), key->position);
+  at = store_number(store_number(store_number(at, key->line), hash_of(key)),
+                    key->origin == ORIGIN_FILE ? key->position : key->modified);
   sorter_add(L, sorter, bytes_make(scratch->data, (size_t)(at - scratch->data)));
 }
 
@@ -87,14 +87,15 @@ static void push_key(lua_State *L) {
 }
 
 /* Takes the records of the next key. Returns what an import does to this key; NULL if there is none. */
-static const char *take_key(lua_State *L, uint64_t *position) {
+static const char *take_key(lua_State *L, uint64_t *position, uint64_t *modified) {
   const int sorter = lua_upvalueindex(UPVALUE_SORTER);
   struct record first, next;
   if (!first_record(L, sorter, &first)) return NULL;
   struct buffer *escaped_key = buffer_at(L, UPVALUE_ESCAPED_KEY);
   buffer_clear(escaped_key);
   buffer_append_bytes(escaped_key, first.escaped_key);
-  *position = first.position;
+  *position = first.origin == ORIGIN_FILE ? first.position_or_version : 0;
+  *modified = first.origin == ORIGIN_FILE ? 0 : first.position_or_version;
   for (const char *change = first.origin == ORIGIN_FILE ? "added" : "removed";;) {
     sorter_drop_first(L, sorter);
     if (!first_record(L, sorter, &next) || !bytes_equal(next.escaped_key, buffer_view(escaped_key))) return change;
@@ -106,24 +107,26 @@ static const char *take_key(lua_State *L, uint64_t *position) {
       lua_pushboolean(L, next.hash == first.hash);
       lua_call(L, 4, 0);
     } else if (first.origin == ORIGIN_FILE) {
-      change = next.origin == ORIGIN_STORED && next.hash == first.hash ? "unchanged" : "changed";
+      *modified = next.position_or_version;
+      change = next.origin == ORIGIN_PERMANENT && next.hash == first.hash ? "unchanged" : "changed";
     }
   }
 }
 
 static int next_change(lua_State *L) {
-  uint64_t position;
-  const char *change = take_key(L, &position);
+  uint64_t position, modified;
+  const char *change = take_key(L, &position, &modified);
   if (change == NULL) return 0;
   push_key(L);
   lua_pushstring(L, change);
   lua_pushinteger(L, (lua_Integer)position);
-  return 3;
+  lua_pushinteger(L, (lua_Integer)modified);
+  return 4;
 }
 
 static int next_count(lua_State *L) {
   lua_Integer count = 0;
-  for (uint64_t position; count < KEYS_PER_COUNT && take_key(L, &position) != NULL;)
+  for (uint64_t position, modified; count < KEYS_PER_COUNT && take_key(L, &position, &modified) != NULL;)
     count++;
   lua_pushinteger(L, count);
   return count > 0 ? 1 : 0;
@@ -149,29 +152,20 @@ static int open_counts(lua_State *L) {
   return push_iterator(L, next_count);
 }
 
-static int add_from_cluster(lua_State *L, struct compared_key key) {
+static int add_stored(lua_State *L) {
   luaL_checkudata(L, 1, SORTER_TYPE);
+  struct compared_key key = {.origin = lua_toboolean(L, 6) ? ORIGIN_EXPIRING : ORIGIN_PERMANENT};
   key.key = lua_check_bytes(L, 2);
+  key.value = lua_check_bytes(L, 3);
+  key.modified = lua_check_natural(L, 4);
+  if (!lua_isnoneornil(L, 5)) key.flags = lua_check_bytes(L, 5);
   comparison_add(L, 1, &key, lua_touserdata(L, lua_upvalueindex(UPVALUE_SCRATCH)));
   return 0;
 }
 
-static int add_stored(lua_State *L) {
-  struct compared_key key = {.origin = ORIGIN_STORED, .value = lua_check_bytes(L, 3)};
-  if (!lua_isnoneornil(L, 4)) key.flags = lua_check_bytes(L, 4);
-  return add_from_cluster(L, key);
-}
-
-static int add_expiring(lua_State *L) {
-  return add_from_cluster(L, (struct compared_key){.origin = ORIGIN_EXPIRES, .value = bytes_of("")});
-}
-
 void lua_transfer_add_comparison(lua_State *L) {
-  static const luaL_Reg functions[] = {{"add_stored", add_stored},
-                                       {"add_expiring", add_expiring},
-                                       {"changes", open_changes},
-                                       {"counts", open_counts},
-                                       {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"add_stored", add_stored}, {"changes", open_changes}, {"counts", open_counts}, {NULL, NULL}};
   lua_buffer_push(L);
   luaL_setfuncs(L, functions, 1);
 }

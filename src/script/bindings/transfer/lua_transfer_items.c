@@ -1,31 +1,30 @@
-/* Checks the keys of an imported file, and converts each to an ITEM: the line of its step in a plan
- * (lua/kvserver/admin/transfer/plan.lua). The POSITION of an item counts from 1 in the order of the file.
+/* Checks the keys of an imported file, and converts each to an ITEM: a step (step.h) with one write, which has no
+ * condition yet. The POSITION of an item counts from 1 in the order of the file.
  *
  *   collector(input, sorter, options) -> three functions. `sorter` gets the records of comparison.h
  *       add(line, key, value, flags, ttl_ms) is the function `emit` of a format
  *       count() -> the number of items so far
  *       finish() passes the last items on -> whether the keys were ascending; whether all began with the prefix
- *   key_and_value(key, value) -> the fields of a JSON object, as an item has them
  *   LARGE_BYTES: the size from which the copies of a value are collected at once
- *   positions() -> an empty set of positions
- *       set:add(position)
- *       set:select(items, first_position) -> the items in the set, and their number
+ *   conditions() -> an empty table of conditions
+ *       conditions:add(position, modified)
+ *       conditions:select(items, first_position) -> the items that have a condition, with it; and their number
  *
  * The options of a collector:
  *
  *   prefix                  the bytes to put before each key
- *   is_conditional          true: an item writes only a missing key
  *   ignores_ttl
  *   block_bytes, block_items   the items are passed on in blocks of about this size
- *   on_items(kind, items, count)   gets each block. Its kind is "first_binary" for the first binary key, "flagged" for
- *                           a key with flags, which only Consul's API can set, and otherwise "other"
- *   on_largest(part, bytes, line, key, value)   gets each "key", "value" or "item" that is larger than all before
+ *   on_items(items, count, has_flags, is_first_binary)   gets each block. A key with flags has its own block, and so
+ *                           does the first binary key
+ *   on_largest(part, bytes, line, key, value, flags, ttl_ms)   gets each "key", "value" or "step" that is larger than
+ *                           all before
  *   on_key(line, bytes, spelling)   is optional, and can refuse a key by raising an error */
-#include "base/encoding.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/transfer/comparison.h"
 #include "script/bindings/transfer/reader.h"
 #include "script/bindings/transfer/sorter.h"
+#include "script/bindings/transfer/step.h"
 #include "script/bindings/transfer/transfer.h"
 #include "types/json.h"
 #include "types/key.h"
@@ -36,14 +35,14 @@ enum {
   LARGE_BYTES = 4 << 20  /* the garbage from copies of a larger value would dominate the memory */
 };
 static const uint64_t ttl_ms_max = 315360000000;
-static const char collector_type[] = "kvserver.transfer.collector", positions_type[] = "kvserver.transfer.positions";
+static const char collector_type[] = "kvserver.transfer.collector", conditions_type[] = "kvserver.transfer.conditions";
 
 enum { UPVALUE_COLLECTOR = 1, UPVALUE_READER, UPVALUE_SORTER, UPVALUE_OPTIONS, UPVALUES = UPVALUE_OPTIONS };
 enum { ARG_LINE = 1, ARG_KEY, ARG_VALUE, ARG_FLAGS, ARG_TTL_MS };
-enum part { PART_KEY, PART_VALUE, PART_ITEM, PARTS };
+enum part { PART_KEY, PART_VALUE, PART_STEP, PARTS };
 
 struct collector {
-  bool is_conditional, ignores_ttl, has_on_key;
+  bool ignores_ttl, has_on_key;
   size_t block_bytes, block_items;
   struct buffer prefix;
 
@@ -57,64 +56,6 @@ struct collector {
   size_t largest[PARTS];
 };
 
-/* ---- items ---- */
-
-static void write_base64(struct buffer *out, struct bytes value) {
-  buffer_append_byte(out, '"');
-  base64_encode(value, out);
-  buffer_append_byte(out, '"');
-}
-
-/* A text is in base64, too, if its escapes need more room. */
-static void write_value(struct buffer *out, struct bytes value) {
-  if (utf8_valid(value) && json_text_bytes(value) <= value.len * 4 / 3 + strlen("_base64")) {
-    buffer_append_text(out, ",\"value\":");
-    json_write_string(out, value);
-  } else {
-    buffer_append_text(out, ",\"value_base64\":");
-    write_base64(out, value);
-  }
-}
-
-static void write_item(struct buffer *out, bool is_conditional, struct bytes name, const struct compared_key *key,
-                       uint64_t ttl_ms) {
-  if (is_conditional) {
-    buffer_append_text(out, "{\"key\":");
-    json_write_string(out, name);
-    buffer_append_text(out, ",\"modified\":0}");
-  }
-  if (key->flags.len > 0) {
-    buffer_append_text(out, "\t{\"KV\":{\"Verb\":");
-    buffer_append_text(out, is_conditional ? "\"cas\",\"Index\":0,\"Key\":" : "\"set\",\"Key\":");
-    json_write_string(out, name);
-    buffer_append_text(out, ",\"Flags\":");
-    buffer_append_bytes(out, key->flags);
-    buffer_append_text(out, ",\"Value\":");
-    write_base64(out, key->value);
-    buffer_append_text(out, "}}\n");
-    return;
-  }
-  buffer_append_text(out, is_conditional ? "\t{\"put\":" : "{\"key\":");
-  json_write_string(out, name);
-  write_value(out, key->value);
-  if (ttl_ms > 0) {
-    buffer_append_text(out, ",\"ttl_ms\":");
-    buffer_append_u64_decimal(out, ttl_ms);
-  }
-  buffer_append_text(out, is_conditional ? "}\n" : "},\n");
-}
-
-static int key_and_value(lua_State *L) {
-  const struct bytes name = lua_check_bytes(L, 1), value = lua_check_bytes(L, 2);
-  struct buffer *out = lua_buffer_push(L);
-  buffer_append_text(out, "\"key\":");
-  json_write_string(out, name);
-  write_value(out, value);
-  lua_buffer_push_string(L, out);
-  buffer_deinit(out);
-  return 1;
-}
-
 /* ---- collectors ---- */
 
 static struct collector *collector_of(lua_State *L) {
@@ -125,15 +66,16 @@ static void push_callback(lua_State *L, const char *name) {
   lua_getfield(L, lua_upvalueindex(UPVALUE_OPTIONS), name);
 }
 
-static void pass_block(lua_State *L, struct collector *collector, const char *kind) {
+static void pass_block(lua_State *L, struct collector *collector, bool has_flags, bool is_first_binary) {
   if (collector->items_in_block == 0) return;
   push_callback(L, "on_items");
-  lua_pushstring(L, kind);
   lua_buffer_push_string(L, &collector->block);
   lua_pushinteger(L, (lua_Integer)collector->items_in_block);
+  lua_pushboolean(L, has_flags);
+  lua_pushboolean(L, is_first_binary);
   buffer_shrink(&collector->block, LARGE_BYTES);
   collector->items_in_block = 0;
-  lua_call(L, 3, 0);
+  lua_call(L, 4, 0);
 }
 
 /* Puts the real bytes of the key into `collector->key`, behind the prefix. Returns their spelling. */
@@ -173,20 +115,24 @@ static uint64_t read_ttl(const struct reader *reader, lua_Integer line, struct b
   return ms;
 }
 
-static void note_size(lua_State *L, struct collector *collector, enum part part, size_t bytes, struct bytes name) {
-  static const char *const names[PARTS] = {"key", "value", "item"};
+static void note_size(lua_State *L, struct collector *collector, enum part part, size_t bytes,
+                      const struct step_write *item) {
+  static const char *const names[PARTS] = {"key", "value", "step"};
   if (bytes <= collector->largest[part]) return;
   collector->largest[part] = bytes;
   push_callback(L, "on_largest");
   lua_pushstring(L, names[part]);
   lua_pushinteger(L, (lua_Integer)bytes);
   lua_pushvalue(L, ARG_LINE);
-  lua_push_bytes(L, name);
+  lua_push_bytes(L, item->key);
   lua_pushvalue(L, ARG_VALUE);
-  lua_call(L, 5, 0);
+  lua_pushvalue(L, ARG_FLAGS);
+  lua_pushinteger(L, (lua_Integer)item->ttl_ms);
+  lua_call(L, 7, 0);
 }
 
 static int add_key(lua_State *L) {
+  lua_settop(L, ARG_TTL_MS);
   struct collector *collector = collector_of(L);
   const struct reader *reader = reader_at(L, lua_upvalueindex(UPVALUE_READER));
   const lua_Integer line = luaL_checkinteger(L, ARG_LINE);
@@ -206,20 +152,21 @@ static int add_key(lua_State *L) {
   const uint64_t ttl_ms = has_ttl ? read_ttl(reader, line, key.ttl_ms) : 0;
   if (has_ttl && has_flags) reader_fail(reader, line, "a key cannot have both flags and ttl_ms");
 
-  const char *own_kind = has_flags ? "flagged" : is_binary && !collector->has_binary_key ? "first_binary" : NULL;
+  const bool is_first_binary = is_binary && !collector->has_binary_key;
+  const bool has_own_block = has_flags || is_first_binary;
   collector->has_binary_key |= is_binary;
-  if (own_kind != NULL) pass_block(L, collector, "other");
+  if (has_own_block) pass_block(L, collector, false, false);
   if (key.value.len > LARGE_BYTES) lua_gc(L, LUA_GCCOLLECT);
-  const size_t start = collector->block.len;
-  write_item(&collector->block, collector->is_conditional, name, &key, ttl_ms);
+  struct step_write item = {.action = STEP_PUT, .ttl_ms = ttl_ms, .key = name, .value = key.value, .flags = key.flags};
+  note_size(L, collector, PART_STEP, step_choose_form(&item), &item);
+  note_size(L, collector, PART_KEY, key.key.len, &item);
+  note_size(L, collector, PART_VALUE, key.value.len, &item);
+  step_append(&collector->block, &item);
   collector->items_in_block++;
-  note_size(L, collector, PART_KEY, key.key.len, name);
-  note_size(L, collector, PART_VALUE, key.value.len, name);
-  note_size(L, collector, PART_ITEM, collector->block.len - start, name);
-  if (own_kind != NULL)
-    pass_block(L, collector, own_kind);
+  if (has_own_block)
+    pass_block(L, collector, has_flags, is_first_binary);
   else if (collector->block.len >= collector->block_bytes || collector->items_in_block == collector->block_items)
-    pass_block(L, collector, "other");
+    pass_block(L, collector, false, false);
 
   key.position = ++collector->count;
   comparison_add(L, lua_upvalueindex(UPVALUE_SORTER), &key, &collector->record);
@@ -237,7 +184,7 @@ static int count_items(lua_State *L) {
 
 static int finish(lua_State *L) {
   struct collector *collector = collector_of(L);
-  pass_block(L, collector, "other");
+  pass_block(L, collector, false, false);
   buffer_deinit(&collector->block);
   lua_pushboolean(L, collector->is_sorted);
   lua_pushboolean(L, collector->repeats_prefix);
@@ -271,7 +218,6 @@ static int open_collector(lua_State *L) {
   luaL_setmetatable(L, collector_type);
   reader_push(L, 1, READER_LINES_TYPE); /* only for the errors */
   const int top = lua_gettop(L);
-  collector->is_conditional = lua_toboolean(L, option(L, "is_conditional"));
   collector->ignores_ttl = lua_toboolean(L, option(L, "ignores_ttl"));
   collector->has_on_key = lua_toboolean(L, option(L, "on_key"));
   collector->block_bytes = (size_t)lua_check_natural(L, option(L, "block_bytes"));
@@ -288,56 +234,55 @@ static int open_collector(lua_State *L) {
   return lua_gettop(L) - top;
 }
 
-/* ---- sets of positions: buffers with one bit per position ---- */
+/* ---- conditions: buffers with a uint64_t for each position: 1 + its version, or 0 ---- */
 
-static int add_position(lua_State *L) {
-  struct buffer *bits = luaL_checkudata(L, 1, positions_type);
-  const uint64_t position = lua_check_natural(L, 2);
-  while (bits->len <= position / 8)
-    buffer_append_byte(bits, 0);
-  bits->data[position / 8] |= (uint8_t)(1U << position % 8);
+static int add_condition(lua_State *L) {
+  struct buffer *versions = luaL_checkudata(L, 1, conditions_type);
+  const uint64_t position = lua_check_natural(L, 2), modified = lua_check_natural(L, 3);
+  while (versions->len / sizeof modified <= position)
+    buffer_append_le(versions, 0, sizeof modified);
+  le_store(versions->data + position * sizeof modified, 1 + modified, sizeof modified);
   return 0;
 }
 
 static int select_items(lua_State *L) {
-  const struct buffer *bits = luaL_checkudata(L, 1, positions_type);
-  struct bytes rest = lua_check_bytes(L, 2), item;
+  const struct buffer *versions = luaL_checkudata(L, 1, conditions_type);
+  struct bytes rest = lua_check_bytes(L, 2);
   uint64_t position = lua_check_natural(L, 3);
+  struct buffer *selected = lua_buffer_push(L);
   lua_Integer count = 0;
-  luaL_Buffer selected;
-  luaL_buffinit(L, &selected);
-  luaL_prepbuffsize(&selected, rest.len);
-  for (const uint8_t *end; (end = memchr(rest.data, '\n', rest.len)) != NULL; position++) {
-    item = bytes_make(rest.data, (size_t)(end - rest.data) + 1);
-    rest = bytes_make(end + 1, rest.len - item.len);
-    if (position / 8 >= bits->len || (bits->data[position / 8] >> position % 8 & 1) == 0) continue;
-    luaL_addlstring(&selected, (const char *)item.data, item.len);
+  for (struct step_write item; position < versions->len / sizeof(uint64_t) && step_take(&rest, &item); position++) {
+    const uint64_t stored = le_load(versions->data + position * sizeof stored, sizeof stored);
+    if (stored == 0) continue;
+    item.is_conditional = true;
+    item.modified = stored - 1;
+    step_append(selected, &item);
     count++;
   }
-  luaL_pushresult(&selected);
+  lua_buffer_push_string(L, selected);
+  buffer_deinit(selected);
   lua_pushinteger(L, count);
   return 2;
 }
 
-static int free_positions(lua_State *L) {
-  buffer_deinit(luaL_checkudata(L, 1, positions_type));
+static int free_conditions(lua_State *L) {
+  buffer_deinit(luaL_checkudata(L, 1, conditions_type));
   return 0;
 }
 
-static int open_positions(lua_State *L) {
+static int open_conditions(lua_State *L) {
   buffer_init(lua_newuserdatauv(L, sizeof(struct buffer), 0));
-  luaL_setmetatable(L, positions_type);
+  luaL_setmetatable(L, conditions_type);
   return 1;
 }
 
 void lua_transfer_add_items(lua_State *L) {
   static const luaL_Reg collector_methods[] = {{"__gc", free_collector}, {NULL, NULL}};
-  static const luaL_Reg positions_methods[] = {
-      {"add", add_position}, {"select", select_items}, {"__gc", free_positions}, {NULL, NULL}};
-  static const luaL_Reg functions[] = {
-      {"collector", open_collector}, {"key_and_value", key_and_value}, {"positions", open_positions}, {NULL, NULL}};
+  static const luaL_Reg conditions_methods[] = {
+      {"add", add_condition}, {"select", select_items}, {"__gc", free_conditions}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"collector", open_collector}, {"conditions", open_conditions}, {NULL, NULL}};
   lua_register_type(L, collector_type, collector_methods);
-  lua_register_type(L, positions_type, positions_methods);
+  lua_register_type(L, conditions_type, conditions_methods);
   luaL_setfuncs(L, functions, 0);
   lua_set_integer(L, "LARGE_BYTES", LARGE_BYTES);
 }

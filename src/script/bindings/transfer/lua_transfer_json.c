@@ -224,22 +224,25 @@ static int next_in_sequence(lua_State *L) {
   return 1;
 }
 
-/* ---- entries of GET /v1/kv ---- */
+/* ---- entries of GET /kv ---- */
 
 static bool take_text(struct bytes *rest, const char *text) {
+  const size_t bytes = strlen(text);
   struct bytes taken;
-  return bytes_take(rest, strlen(text), &taken) && bytes_equal(taken, bytes_of(text));
+  return rest->len >= bytes && memcmp(rest->data, text, bytes) == 0 && bytes_take(rest, bytes, &taken);
 }
 
-/* Takes the bytes before the next `stop`. */
-static bool take_until(struct bytes *rest, char stop, struct bytes *out) {
-  const uint8_t *found = memchr(rest->data, stop, rest->len);
-  return found != NULL && bytes_take(rest, (size_t)(found - rest->data), out);
+static bool take_number(struct bytes *rest, uint64_t *out) {
+  struct bytes digits;
+  size_t count = 0;
+  while (count < rest->len && rest->data[count] >= '0' && rest->data[count] <= '9')
+    count++;
+  return bytes_take(rest, count, &digits) && count > 0 && json_number_u64(digits, INT64_MAX, out);
 }
 
 struct listed_key {
   struct buffer *key, *value; /* the key is a spelling */
-  struct bytes flags, created, modified;
+  uint64_t created, modified;
 };
 
 static const char *append_string(void *out, enum json_kind kind, struct bytes text) {
@@ -250,27 +253,37 @@ static const char *append_string(void *out, enum json_kind kind, struct bytes te
 
 static bool take_string(struct bytes *rest, struct buffer *out) {
   static const struct json_events events = {.scalar = append_string};
-  struct bytes text;
+  struct bytes text, inner = *rest;
   struct error err;
-  return rest->len > 0 && rest->data[0] == '"' && bytes_take(rest, measure(*rest).bytes, &text) &&
-         json_read(text, &events, out, &err) == STATUS_OK;
+  if (!take_text(&inner, "\"")) return false;
+  if (bytes_take(&inner, json_plain_bytes(inner), &text) && take_text(&inner, "\"")) {
+    buffer_append_bytes(out, text);
+    *rest = inner;
+    return true;
+  }
+  return bytes_take(rest, measure(*rest).bytes, &text) && json_read(text, &events, out, &err) == STATUS_OK;
 }
 
-/* Reads a comma and an entry in exactly the form of httpapi/consul/json.c, several times faster than json_read. Returns
- * false for any other text, such as a session or an incomplete entry. */
+static bool take_value(struct bytes *rest, struct buffer *out) {
+  struct bytes encoded;
+  if (take_text(rest, ",\"value\":")) return take_string(rest, out);
+  if (!take_text(rest, ",\"value_base64\":\"")) return true; /* a listing with keys_only */
+  return bytes_take(rest, json_plain_bytes(*rest), &encoded) && take_text(rest, "\"") &&
+         base64_decode(encoded, out) == STATUS_OK;
+}
+
+/* Reads a comma and an entry in exactly the form of httpapi/native/read.c, several times faster than json_read. Returns
+ * false for any other text, such as a lease or an incomplete entry. */
 static bool read_usual_entry(struct reader *reader, struct listed_key *entry) {
-  struct bytes rest = reader_rest(reader), skipped, encoded = {0};
+  struct bytes rest = reader_rest(reader);
   buffer_clear(entry->key);
   buffer_clear(entry->value);
-  const bool is_usual = take_text(&rest, ",{\"LockIndex\":") && take_until(&rest, ',', &skipped) &&
-                        take_text(&rest, ",\"Key\":") && take_string(&rest, entry->key) &&
-                        take_text(&rest, ",\"Flags\":") && take_until(&rest, ',', &entry->flags) &&
-                        take_text(&rest, ",\"Value\":\"") && take_until(&rest, '"', &encoded) &&
-                        take_text(&rest, "\",\"CreateIndex\":") && take_until(&rest, ',', &entry->created) &&
-                        take_text(&rest, ",\"ModifyIndex\":") && take_until(&rest, '}', &entry->modified);
-  if (!is_usual || base64_decode(encoded, entry->value) != STATUS_OK) return false;
-  reader->at = reader->text.len - rest.len + 1;
-  return true;
+  const bool is_usual = take_text(&rest, ",{\"key\":") && take_string(&rest, entry->key) &&
+                        take_value(&rest, entry->value) && take_text(&rest, ",\"created\":") &&
+                        take_number(&rest, &entry->created) && take_text(&rest, ",\"modified\":") &&
+                        take_number(&rest, &entry->modified) && take_text(&rest, "}");
+  if (is_usual) reader->at = reader->text.len - rest.len;
+  return is_usual;
 }
 
 enum { UPVALUE_SORTER = UPVALUE_READER + 1, UPVALUE_KEY, UPVALUE_VALUE, UPVALUE_SCRATCH };
@@ -284,16 +297,16 @@ static int next_usual_entry(lua_State *L) {
     if (lua_isnil(L, lua_upvalueindex(UPVALUE_SORTER))) {
       lua_buffer_push_string(L, entry.key);
       lua_buffer_push_string(L, entry.value);
-      lua_push_bytes(L, entry.flags);
-      lua_push_bytes(L, entry.created);
-      lua_push_bytes(L, entry.modified);
-      return 5;
+      lua_pushinteger(L, (lua_Integer)entry.modified);
+      lua_pushinteger(L, (lua_Integer)entry.created);
+      return 4;
     }
     const char *error = key_unspell(entry.key, 0);
     if (error != NULL) reader_fail(reader, reader->line, "a key: %s", error);
-    struct compared_key stored = {
-        .origin = ORIGIN_STORED, .key = buffer_view(entry.key), .value = buffer_view(entry.value)};
-    if (!bytes_equal(entry.flags, bytes_of("0"))) stored.flags = entry.flags;
+    struct compared_key stored = {.origin = ORIGIN_PERMANENT,
+                                  .key = buffer_view(entry.key),
+                                  .value = buffer_view(entry.value),
+                                  .modified = entry.modified};
     comparison_add(L, lua_upvalueindex(UPVALUE_SORTER), &stored, lua_touserdata(L, lua_upvalueindex(UPVALUE_SCRATCH)));
   }
   return 0;
@@ -419,11 +432,11 @@ void lua_transfer_add_json(lua_State *L) {
                                        {"is_record_field", is_record_field},
                                        {NULL, NULL}};
   luaL_newmetatable(L, stream_type);
+  lua_pushvalue(L, -1);
   lua_newtable(L);
   luaL_setfuncs(L, methods, 1);
-  lua_pushvalue(L, -1);
   lua_setfield(L, -2, "__index");
-  lua_setfield(L, -2, "json_stream_methods");
+  lua_pop(L, 1);
   lua_newtable(L);
   luaL_setfuncs(L, functions, 1);
 }

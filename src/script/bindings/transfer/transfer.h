@@ -12,5 +12,6 @@ void lua_transfer_add_env(lua_State *L);
 void lua_transfer_add_sorter(lua_State *L);
 void lua_transfer_add_comparison(lua_State *L);
 void lua_transfer_add_items(lua_State *L);
+void lua_transfer_add_steps(lua_State *L);
 
 #endif
