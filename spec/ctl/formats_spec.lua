@@ -217,6 +217,57 @@ describe("an import", function()
   end)
 end)
 
+describe("a list of objects with name and value", function()
+  it("is read like the same table in CSV, without a doubt about base64", function()
+    for _, text in ipairs {
+      '[{"name":"YQ==","value":"test"},{"name":"b","value":"MQ=="}]',
+      '[{"Value":"test","Name":"YQ==","Flags":0},{"NAME":"b","VALUE":"MQ==","Version":3}]',
+      '{"name":"YQ==","value":"test"}\n{"name":"b","value":"MQ=="}\n',
+    } do
+      assert.same({ ["YQ=="] = "test", b = "MQ==" }, (read(text)))
+    end
+  end)
+
+  it("can have further fields, unless one can be a TTL", function()
+    assert.same({ { a = "1" }, "json", { 'file: line 1: unknown fields, such as "slot", are ignored' } },
+      { read '[{"name":"a","value":1,"slot":false,"tags":[]}]' })
+    assert.matches("TTLSeconds: unknown field", refusal '[{"name":"a","value":"1","A":1,"TTLSeconds":5}]')
+    assert.matches('"a": expected the field value', refusal '[{"name":"a","valueFrom":{}}]')
+    assert.matches("the field name occurs twice", refusal '[{"name":"a","Name":"b","value":"1"}]')
+  end)
+
+  it("is not confused with a table of keys, or with a record that has a key", function()
+    assert.same({ name = "a", value = "1" }, (read '{"name":"a","value":"1"}'))
+    local text <const> = '[{"name":"a","key":"b","value":"1"}]'
+    assert.matches('unknown field "name"', refusal(text))
+    assert.same({ b = "1" }, (read(text, "json")))
+  end)
+end)
+
+describe("a Markdown table", function()
+  it("has no key for the rule below its header", function()
+    for _, rule in ipairs { "|---|---|", "| :-- | --: |", "|:-:|-|", "--- | ---", "|---+---|" } do
+      assert.same({ a = "1", ["-"] = "-" }, (read("Title\n\n| key | value |\n" .. rule .. "\n| a | 1 |\n| - | - |\n")))
+      assert.same({ a = "1" }, (read("key|value\r\n" .. rule .. "\r\na|1\r\n")))
+    end
+    assert.same({ ["-"] = "" }, (read "key|value\n-|\n"))
+    assert.same({ ["-"] = "-" }, (read "key,value\n-,-\n"))
+  end)
+end)
+
+describe("an INI or YAML file", function()
+  it("is refused with the advice to convert it", function()
+    for text, name in pairs {
+      ["[db]\nhost = a\n"] = "INI", ["; c\r\n[db]\r\nhost: a\r\n"] = "INI", ["# c\n[db]"] = "INI",
+      ["db:\n  host: a\n"] = "YAML", ["# c\nhost: a\n"] = "YAML", ["---\n- a\n"] = "YAML",
+    } do
+      assert.matches(name .. " cannot be imported, so convert the file to JSON", refusal(text), 1, true)
+    end
+    assert.same({ A = "\n[db]\n" }, (read 'A="\n[db]\n"\n'))
+    assert.same({ a = "1" }, (read "Settings: all\nkey,value\na,1\n"))
+  end)
+end)
+
 describe("a file that resembles one that an import refuses", function()
   it("is read", function()
     assert.same({ A = "1" }, (read "A=1\r"))

@@ -32,6 +32,7 @@ local NODE_ERROR <const>, PAGE <const> = '^%s*{%s*"ok":%s*false,%s*"err_code":',
 local NODE_LISTING <const> = '^%s*{%s*"ok":%s*true,%s*"entries":%s*%['
 local ETCD_ERROR_FIELDS <const> = { error = true, message = true, code = true, details = true }
 local ERROR_BYTES_MAX <const> = 4096
+local INI_SECTION <const> = '%f[^\0\n]%[%a[%w _.:"-]*%]%f[\0\r\n]'
 
 --- Maps the name of each format to the format.
 M.by_name = {
@@ -67,12 +68,12 @@ local function refuse_responses(input, given)
 end
 
 local function guess(input, begins_as_env)
-  local name <const> = not begins_as_env and json_formats.recognize(input)
+  local name <const> = not (begins_as_env or input.head:find(INI_SECTION)) and json_formats.recognize(input)
   if name then return name end
-  local count, first, first_text, has_assignment, has_rows = 0, nil, "", false, false
+  local count, first, first_text, has_assignment, has_rows, has_section = 0, nil, "", false, false, false
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
-      count = count + 1
+      count, has_section = count + 1, has_section or text:find(INI_SECTION)
       if not first then first, first_text = line, text end
       if transfer.is_assignment(text) then
         -- A quoted value can contain any lines, also one that looks like a header.
@@ -87,6 +88,10 @@ local function guess(input, begins_as_env)
     if count == LINES_SEEN_MAX then break end
   end
   if has_rows then return "csv" end
+  if has_section or first_text:find "^[%w_.-]+:%f[%s\0]" or first_text:find "^%-+%f[%s\0]" then
+    input:fail(first, "unknown format; %s cannot be imported, so convert the file to JSON, and pass --format tree if "
+      .. "it is nested", has_section and "INI" or "YAML")
+  end
   if has_assignment then return "env" end
   input:check_utf8(first, first_text)
   input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV whose header names the columns key and "

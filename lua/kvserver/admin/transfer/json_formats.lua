@@ -1,7 +1,7 @@
 --- The formats of imports and exports that are based on JSON:
 --
 --     jsonl    {"key":"a","value":"1"}                         one object per line
---     json     {"a":"1","b":2}                                 or a list of objects as in jsonl
+--     json     {"a":"1","b":2}                                 or a list of objects as in jsonl, or with name for key
 --     tree     {"db":{"host":"db1","ports":[1,2]}}             the keys db/host and db/ports
 --     consul   [{"key":"a","flags":0,"value":"MQ=="}]          consul kv export, and GET /v1/kv?recurse
 --     etcd     {"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}    etcdctl get -w json
@@ -50,10 +50,8 @@ end
 
 -- Raises an error if a record is invalid. Takes the results of Stream:record, and returns the first two.
 local function check_record(input, line, record, names, remarks)
-  if not remarks then
-    if names and not record.key then input:fail(line, "expected the field key") end
-    return record, names
-  end
+  if not (names or remarks) then return record end
+  remarks = remarks or {}
   if remarks.twice then input:fail(line, "the field %s occurs twice", remarks.twice) end
   if remarks.nested then
     input:fail(line, "%s: expected a string, got %s; write it as a string, or %s", remarks.nested,
@@ -63,7 +61,9 @@ local function check_record(input, line, record, names, remarks)
   if not record.key then input:fail(line, "expected the field key") end
   if not record.ttl_ms then input:check_lease(line, remarks.lease) end
   local unknown <const> = remarks.unknown
-  if unknown and input.named_format ~= input.format then
+  if unknown and record.is_named then
+    input:note(line, ("unknown fields, such as %s, are ignored"):format(values.quote(unknown)))
+  elseif unknown and input.named_format ~= input.format then
     input:doubt(line, input.format, ("unknown field %s%s; %sremove it"):format(values.quote(unknown),
       mistake.suggestion(unknown:lower(), USED), remarks.has_sections and USE_TREE .. "; otherwise " or ""),
       "to ignore such fields")
@@ -131,7 +131,7 @@ end
 
 -- Returns whether the record that the stream has just read shows that Consul or etcd has written it.
 local function is_foreign(stream, record, names)
-  if record.value_base64 or origin_of(names) == "kvserver" then return false end
+  if record.value_base64 or record.is_named or origin_of(names) == "kvserver" then return false end
   if names or record.flags == "0" then return true end
   return record.flags and stream:value_text():find '"flags"%s*:%s*%d+%s*,%s*"value"' -- the order of consul kv export
 end
@@ -391,7 +391,7 @@ local function recognize_list(input, stream)
   if not line or stream:peek() ~= OBJECT then return "consul" end
   local fields <const> = {}
   for name, value in pairs(stream:value()) do fields[name:lower()] = value end
-  if fields.flags then return "consul" end
+  if fields.flags and fields.key then return "consul" end
   if fields.modified or fields.value_base64 then return "json" end
   local origin <const>, value <const> = origin_of(fields), fields.value
   if origin == "etcd" and is_encoded_text(fields.key) and (not value or is_encoded_text(value)) then return "etcd" end

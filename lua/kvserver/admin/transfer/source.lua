@@ -12,6 +12,7 @@ local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
+local uv = require "luv"
 
 local M = {}
 
@@ -58,21 +59,25 @@ local function copy(stream, name, file)
   end
 end
 
---- Opens a file or a pipe.
+--- Opens a file or a pipe. A pipe without bytes is an error, because its writer may have failed.
 -- @tparam string path "-" is standard input
 -- @return the source, a `<close>` value
 function M.open(path)
   local name <const>, stream, why = path == "-" and "stdin" or path, io.stdin, nil
   if path ~= "-" then stream, why = io.open(path, "rb") end
   if not stream then error(why, 0) end
-  local owned = stream
-  if path == "-" or (files.stat(path) or {}).type ~= "file" then
+  local owned, kind <const> = stream, (path == "-" and uv.fs_fstat(0) or files.stat(path) or {}).type
+  if path == "-" or kind ~= "file" then
     local _ <close> = path ~= "-" and stream or nil
     owned = spool.open()
     stream = copy(stream, name, owned)
   end
   local self <const> = M.of(stream, name)
   self.owned = owned
+  if self.bytes == 0 and (kind == "fifo" or kind == "socket") then
+    local _ <close> = self
+    error(name .. ": the pipe is empty, so its writer may have failed; to allow no keys, import a regular file", 0)
+  end
   return self
 end
 

@@ -4,7 +4,7 @@
 #include "script/bindings/parts/lua_jsonreader.h"
 
 /* HISTORY: the fields in which kvserver, Consul and etcd describe the past of a key. An import begins a new history. */
-enum role { USED, HISTORY, LEASE, MISSPELLED };
+enum role { USED, NAME, HISTORY, LEASE, MISSPELLED };
 
 #define FIELD(name, role)                                                                                              \
   { name, sizeof(name) - 1, role }
@@ -18,6 +18,7 @@ static const struct field {
     FIELD("value_base64", USED),
     FIELD("flags", USED),
     FIELD("ttl_ms", USED),
+    FIELD("name", NAME),
     FIELD("created", HISTORY),
     FIELD("modified", HISTORY),
     FIELD("createindex", HISTORY),
@@ -33,11 +34,12 @@ static const struct field {
     FIELD("tll", MISSPELLED),
     FIELD("ttlms", MISSPELLED),
 };
-enum { FIELD_VALUE = 1, FIELD_VALUE_BASE64 = 2, FIELD_UNKNOWN = sizeof fields / sizeof *fields };
+enum { FIELD_KEY, FIELD_VALUE, FIELD_VALUE_BASE64, FIELD_NAME = 5, FIELD_UNKNOWN = sizeof fields / sizeof *fields };
 enum { FIELDS_EXPECTED = 3 };
 
-/* The places on the Lua stack, counted from `base`. SLOT_NAME has the current name, unless `fields` spells it. */
-enum { SLOT_RECORD, SLOT_NAMES, SLOT_REMARKS, SLOT_NAME };
+/* The places on the Lua stack, counted from `base`. SLOT_NAME has the current name, unless `fields` spells it.
+ * SLOT_NAMED_KEY has the text of the field `name`, and SLOT_OTHER_TTL an unknown name that begins with ttl. */
+enum { SLOT_RECORD, SLOT_NAMES, SLOT_REMARKS, SLOT_NAMED_KEY, SLOT_OTHER_TTL, SLOT_NAME };
 
 struct record {
   struct lua_json_builder nested; /* builds the value of a field that is a list or an object */
@@ -67,7 +69,7 @@ static size_t find_field(struct bytes name) {
 
 bool json_record_has_field(struct bytes name) {
   const size_t field = find_field(name);
-  return field != FIELD_UNKNOWN && fields[field].role != MISSPELLED;
+  return field != FIELD_UNKNOWN && fields[field].role != MISSPELLED && fields[field].role != NAME;
 }
 
 /* ---- remarks ---- */
@@ -108,6 +110,9 @@ static void begin_field(struct record *record, struct bytes name) {
   }
   record->is_changed |= !record->is_exact_name || fields[field].role != USED;
   if (field == FIELD_UNKNOWN) {
+    static const struct field ttl = FIELD("ttl", MISSPELLED);
+    if (name.len > ttl.name_bytes && is_named(&ttl, bytes_make(name.data, ttl.name_bytes)))
+      lua_copy(record->nested.L, record->base + SLOT_NAME, record->base + SLOT_OTHER_TTL);
     remark_unknown(record);
     return;
   }
@@ -128,6 +133,10 @@ static void take_text(struct record *record, struct bytes text) {
   if (role == USED) {
     lua_push_bytes(record->nested.L, text);
     store(record, record->field);
+  } else if (role == NAME) {
+    if (!lua_isnil(record->nested.L, record->base + SLOT_NAMED_KEY)) remark_text(record, "twice", "name");
+    lua_push_bytes(record->nested.L, text);
+    lua_replace(record->nested.L, record->base + SLOT_NAMED_KEY);
   } else if (role == LEASE && text.len > 0 && !bytes_equal(text, bytes_of("0"))) {
     lua_push_bytes(record->nested.L, text);
     remark(record, "lease");
@@ -195,8 +204,29 @@ static void push_names(lua_State *L, uint32_t seen, int sets) {
   lua_rawgeti(L, sets, 2);
 }
 
+/* Makes the field `name` the key. Beside a field `key`, it is unknown. The unknown fields of a named record are only
+ * noted, so one that can be a TTL counts as misspelled. */
+static void use_name(const struct record *record) {
+  lua_State *L = record->nested.L;
+  const int base = record->base;
+  if ((record->seen >> FIELD_KEY & 1) != 0) {
+    lua_pushliteral(L, "name");
+    lua_replace(L, base + SLOT_NAME);
+    remark_unknown(record);
+    return;
+  }
+  lua_pushvalue(L, base + SLOT_NAMED_KEY);
+  lua_setfield(L, base + SLOT_RECORD, "key");
+  lua_pushboolean(L, true);
+  lua_setfield(L, base + SLOT_RECORD, "is_named");
+  if (lua_isnil(L, base + SLOT_OTHER_TTL)) return;
+  lua_pushvalue(L, base + SLOT_OTHER_TTL);
+  remark(record, "misspelled");
+}
+
 static void end_record(const struct record *record, int sets) {
   lua_State *L = record->nested.L;
+  if ((record->seen >> FIELD_NAME & 1) != 0) use_name(record);
   if (record->is_changed) {
     push_names(L, record->seen, sets);
     lua_replace(L, record->base + SLOT_NAMES);

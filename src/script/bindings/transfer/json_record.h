@@ -2,9 +2,10 @@
  * letter case of the names does not matter. The results are three Lua values:
  *
  *   - The record, with only the fields key, value, value_base64, flags and ttl_ms, as strings. null counts as missing.
+ *     Without a field `key`, the field `name` is the key, as in CSV, and the record has `is_named`.
  *   - The set of the known names in it, in lower case; nil if the record needed no change. Do not change this set.
  *   - nil, or a table of remarks:
- *       twice, misspelled      the name of a field, in lower case
+ *       twice, misspelled      the name of a field; a known one is in lower case
  *       nested, nested_value   the name and the value of a field that must be a string
  *       lease                  the value of a field that names a lease or a session
  *       unknown                the least of the unknown names; `has_sections` is true if one has a list or an object

@@ -4,7 +4,7 @@
  *   csv_rows(lines, layout, header, on_comment) -> an iterator over the rows that are not empty. It returns the number
  *       of the row's first line, and its cells key, value, value_base64, flags, ttl_ms and lease; nil for a missing
  *       one. `lines` is the iterator of the source behind the line `header`. on_comment(number, text) gets each line
- *       that begins with # */
+ *       that begins with #. The rule below the header of a Markdown table is no row */
 #include "script/bindings/lua_values.h"
 #include "script/bindings/transfer/reader.h"
 #include "script/bindings/transfer/transfer.h"
@@ -28,6 +28,7 @@ struct row {
   struct buffer *contents;   /* the cells, without their quotes */
   struct buffer *cells;      /* an array of struct cell */
   size_t count;
+  lua_Integer header_line;
 };
 
 enum split { SPLIT_DONE, SPLIT_OPEN_QUOTE, SPLIT_TEXT_AFTER_QUOTE, SPLIT_TOO_MANY_CELLS };
@@ -160,6 +161,17 @@ static bool is_blank(const struct row *row, struct bytes text) {
   return true;
 }
 
+/* Returns whether a line is a rule for at least two columns, such as |---|:-:| in Markdown, or ---+--- in psql. */
+static bool is_rule(const struct row *row, struct bytes text) {
+  size_t columns = 0;
+  for (size_t i = 0; i < text.len; i++) {
+    const uint8_t c = text.data[i];
+    if (c != '-' && c != '|' && c != '+' && c != ':' && c != ' ' && c != '\t') return false;
+    columns += c == '-' && (i == 0 || text.data[i - 1] != '-');
+  }
+  return row->separator == '|' && columns >= 2;
+}
+
 static bool has_cell(const struct row *row, enum column column) {
   return row->positions[column] != 0 && row->positions[column] <= row->count;
 }
@@ -226,7 +238,7 @@ static int next_row(lua_State *L) {
       lua_call(L, 2, 0);
     } else if (bytes_equal(text, header)) {
       reader_fail(reader, line, "the header occurs again; remove this line");
-    } else if (!is_blank(row, text)) {
+    } else if (!is_blank(row, text) && !(line == row->header_line + 1 && is_rule(row, text))) {
       split_or_fail(reader, row, text);
       if (row->contents->len == 0 && has_cell(row, KEY)) continue;
       check_row(reader, row, line);
@@ -241,7 +253,7 @@ static int open_rows(lua_State *L) {
   luaL_checktype(L, 3, LUA_TSTRING);
   luaL_checktype(L, 4, LUA_TFUNCTION);
   lua_settop(L, 4);
-  push_row(L);
+  push_row(L)->header_line = reader_at(L, 1)->line;
   luaL_argcheck(L, lua_getfield(L, 2, "cells") == LUA_TTABLE, 2, "expected the field cells");
   lua_replace(L, UPVALUE_TITLES);
   lua_pushcclosure(L, next_row, UPVALUES);
