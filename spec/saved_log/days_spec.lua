@@ -203,7 +203,7 @@ describe("a time", function()
     end
   end)
 
-  it("gets a warning if kvctl was away then, unless nothing has changed meanwhile", function()
+  it("is refused with two indices if kvctl was away then, unless nothing has changed meanwhile", function()
     local w <close> = saved_log.world()
     w:follow()
     w:save()
@@ -214,8 +214,12 @@ describe("a time", function()
       w.step_ms = w.step_ms + 2 * HOUR_MS
       w:follow()
       w:saved_moment()
-      assert.same({}, w:keys(moment))
-      assert.equal(is_changed, w:has_warned "may lack changes")
+      if is_changed then
+        local before <const>, after <const> = refusal(w.keys, w, moment):match "saved late.*index (%d+) .*index (%d+) "
+        assert.same({ {}, { a = "1" } }, { w:keys(before), w:keys(after) })
+      else
+        assert.same({}, w:keys(moment))
+      end
     end
   end)
 

@@ -46,6 +46,16 @@ local function newest(saved)
   error(catalog.describe(saved), 0)
 end
 
+-- Raises an error if the state that was found for a time can be older than this time.
+local function refuse_late(found, time_ms)
+  if time_ms - found.time_ms <= timeline.PRECISION_MS then return end
+  local later <const> = found.later
+  error(("the log was saved late, so the state at %s is unknown; choose an index with kvctl history: index %d is the "
+    .. "state at %s%s"):format(times.text(time_ms), found.index,
+    found.time_ms == timeline.NO_TIME and "an unknown time" or times.text(found.time_ms),
+    later and (", and index %d the state at %s"):format(later.index, times.text(later.time_ms)) or ""), 0)
+end
+
 -- Returns the `index` of a point, and its `time_ms` if that is known without a replay; then the run that has the point.
 local function locate(saved, point)
   local found = point
@@ -82,6 +92,7 @@ local function open_log(folder, point)
   if point then
     local run
     found, run = locate(saved, point)
+    if point.time_ms then refuse_late(found, point.time_ms) end
     held, saved_ms = replay.to_index(run, found.index)
   else
     held, found = replay_newest(saved)
@@ -92,10 +103,6 @@ local function open_log(folder, point)
   if not point and found.index < saved.last_index then
     arguments.warn(("this is the last complete state; the directory lacks the files for the indices %d to %d")
       :format(found.index + 1, saved.last_index))
-  end
-  if point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
-    arguments.warn(("warning: the log was saved late, so this state may lack changes of the %d s before %s")
-      :format((point.time_ms - time_ms + 999) // 1000, times.text(point.time_ms)))
   end
   return setmetatable({ replica = held, index = found.index }, State)
 end

@@ -8,7 +8,7 @@ local times = require "kvserver.base.times"
 
 local M = {}
 
---- A time that is less certain than this is reported as such. A larger step of the clock counts as a jump.
+--- A time that is less certain than this selects no state. A larger step of the clock counts as a jump.
 M.PRECISION_MS = 2000
 
 --- Stands for a time that is not known.
@@ -43,10 +43,15 @@ end
 
 local function state_in(file, time_ms)
   local stream <close> = format.open(file.path)
+  local found
   for record in format.records(file, stream, true) do
-    if record.time_ms > time_ms then return { index = record.after, time_ms = math.min(time_ms, record.since_ms) } end
+    if found and record.time_ms > found.later.time_ms then break end
+    if record.time_ms > time_ms then
+      found = found or { index = record.after, time_ms = math.min(time_ms, record.since_ms) }
+      found.later = { index = record.last, time_ms = record.time_ms } -- one poll can save several records
+    end
   end
-  return { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
+  return found or { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
 end
 
 local function refuse_untimed(saved, time_ms)
@@ -78,7 +83,8 @@ end
 -- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
 -- @tparam integer time_ms
 -- @treturn ?table `index`, and `time_ms`, the latest time up to the argument at which this state was known to be
--- current; nil if the log does not cover the time
+-- current. `later` has the same fields for the next poll that found changes, if it is in the same file. nil if the log
+-- does not cover the time
 function M.state_at(saved, time_ms)
   local found, previous
   for _, file in ipairs(saved.files) do
