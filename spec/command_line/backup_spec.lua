@@ -156,12 +156,24 @@ Then start the others, each with an empty data directory (keep the old ones):
     end
   end)
 
-  it("warns if the backup is newer than the clock", function()
+  it("refuses a backup whose date is newer than the clock, and creates no directory", function()
     local dir <close> = with_backup()
     assert(uv.fs_utime(dir.path .. "/kv.backup", os.time(), os.time() + 86400))
     local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/new" }
-    assert.equal(0, result.code)
-    assert.matches("kv.backup is newer than the clock of this machine", result.stderr, 1, true)
+    assert.equal(4, result.code)
+    assert.matches("kv.backup is newer than the clock of this machine.* correct the clock.* touch ", result.stderr)
+    assert.is_nil((uv.fs_stat(dir.path .. "/new")))
+  end)
+
+  it("refuses a source whose index is ahead of the clock, unless the user trusts the clock", function()
+    local dir <close> = with_backup()
+    local ahead <const>, next_year_us <const> = dir.path .. "/ahead", (os.time() + 365 * 86400) * 1000000
+    assert(require("kvserver.datadir").restore({ data = ahead }, dir.path .. "/kv.backup", next_year_us))
+    assert(require("kvserver.server").start { data = ahead, listen = "127.0.0.1:0" }):close() -- creates its log
+    local result <const> = child.run { "--restore", ahead, "--data", dir.path .. "/new" }
+    assert.equal(4, result.code)
+    assert.matches("newer than the clock of this machine.* correct the clock.* %-%-trust%-clock\n", result.stderr)
+    assert.equal(0, child.run { "--restore", ahead, "--data", dir.path .. "/new", "--trust-clock" }.code)
   end)
 
   it("exits on the first SIGINT, and no node can start from the incomplete directory", function()

@@ -348,6 +348,10 @@ enum status restore_write(struct disk *disk, const struct config *config, uint64
                      "the last index, %" PRIu64 ", is too high for --revisions small, because indices must not go "
                      "back; restore without this option, or copy the keys to a new cluster",
                      report->source_index);
+  if (report->is_ahead && clock.may_be_behind)
+    return error_set(err, STATUS_INVALID,
+                     "the last index is newer than the clock of this machine, so indices and fencing tokens could go "
+                     "back; correct the clock, or if that of an earlier restore was ahead, pass --trust-clock");
   renew_tokens(sm, index - 1);
   found_cluster(sm, config, number, index, is_small);
   kvsm_restart_change_indices(sm);

@@ -14,8 +14,9 @@
  * All restores of a cluster and of its descendants must use the same ticks, so the id of the cluster names them. A
  * cluster that an older version has founded keeps large indices, because that version may have restored it before.
  *
- * If the index of the source is ahead of the clock, this clock or that of an earlier restore is wrong. Then the clock
- * is added to the index of the source, so that a later restore of the same source still gets a higher index.
+ * If the index of the source is ahead of the clock, this clock or that of an earlier restore is wrong. In the first
+ * case indices could go back, so the user must confirm the clock. Then the clock is added to the index of the source,
+ * so that a later restore of the same source still gets a higher index.
  *
  * A restore has three steps. Each step is durable before the next one begins:
  *   1. snap/ and FORMAT.tmp are created. From now on, no node starts from the data directory.
@@ -46,6 +47,7 @@ enum restore_indices { RESTORE_LIKE_SOURCE, RESTORE_SMALL, RESTORE_LARGE };
 struct restore_clock {
   uint64_t now_us; /* the wall clock, in microseconds since 1970 */
   enum restore_indices indices;
+  bool may_be_behind; /* a source that is ahead of the clock is refused */
 };
 
 struct restore_source {
@@ -66,7 +68,7 @@ struct restore_report {
  * new, and its parent must exist. The only member of the new cluster is config->self. Does not change the source. After
  * an error, `err` names the directory or the file. Errors:
  *   STATUS_INVALID       a directory cannot be used, the source has no data or too high an index, or the clock is
- *                        obviously wrong
+ *                        obviously wrong, or may be behind the source
  *   STATUS_CORRUPT       the source is damaged
  *   STATUS_UNSUPPORTED   a newer version wrote the source */
 enum status restore_run(const struct config *config, struct restore_source source, struct restore_clock clock,

@@ -370,6 +370,9 @@ M.rows = {
   { name = "revisions", argument = "SIZE", choices = { "small", "large" }, flag_only = true,
     help = "With --restore: small revisions have at most 14 digits. They can go back if the same cluster was ever "
       .. "restored with large ones (default: large if a version before 0.3.0 has founded the cluster)" },
+  { name = "trust-clock", parse = flag, flag_only = true,
+    help = "With --restore: accept a source whose date or last index is newer than the clock of this machine. If this "
+      .. "clock is behind, indices and fencing tokens can go back" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
     help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
       .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem. Commas separate several hosts. "
@@ -411,7 +414,7 @@ M.groups = {
     names = "max-data-bytes max-memory-bytes connections-bytes watch-history-bytes snapshot-threshold segment-bytes" },
   { title = "Logging, administration and hooks",
     names = "log-level log-format slow-request-ms admin-socket hooks script-memory-bytes" },
-  { title = "Tools", names = "print-config inspect json records restore at revisions pki" },
+  { title = "Tools", names = "print-config inspect json records restore at revisions trust-clock pki" },
   { title = "Testing", names = "lab seed enable-faults command-level bootstrap" },
 }
 for _, group in ipairs(M.groups) do
@@ -427,7 +430,7 @@ end
 M.modes = {
   { key = "script", takes = { "config", "seed", "log_level", "log_format", "script_memory_bytes" }, words_max = 0 },
   { key = "inspect", takes = { "json", "records" }, words_max = 0 },
-  { key = "restore", takes = { "config", "at", "revisions" }, of_node = true, words_max = 0 },
+  { key = "restore", takes = { "config", "at", "revisions", "trust_clock" }, of_node = true, words_max = 0 },
   { key = "pki", takes = {}, words_max = math.huge },
   { key = "lab", takes = { "seed" }, words_max = 1 },
   { key = "print_config", takes = { "config" }, of_node = true, words_max = 0 },

@@ -138,12 +138,13 @@ local function check_restore_options(complete)
   end
 end
 
-local function warn_about_clock(source, report)
-  local about <const> = source ~= "-" and files.stat(source)
-  if report.is_ahead or about and about.mtime.sec > os.time() + CLOCK_TOLERANCE_SECONDS then
-    warn("%s is newer than the clock of this machine (%s). If this clock is behind, set it and restore again; "
-      .. "otherwise indices and fencing tokens can go back", source, os.date "!%Y-%m-%d %H:%M UTC")
-  end
+-- The index of the new cluster comes from the clock, so a slow clock can put it below that of an earlier restore.
+local function check_clock(source)
+  local about <const> = source ~= "-" and uv.fs_stat(source) -- the restore itself reports an I/O error
+  if not about or about.mtime.sec <= os.time() + CLOCK_TOLERANCE_SECONDS then return end
+  fail(("%s is newer than the clock of this machine (%s), so indices and fencing tokens could go back; correct the "
+    .. "clock. If it is right, run touch %s, or pass --trust-clock"):format(source, os.date "!%Y-%m-%d %H:%M UTC",
+    shell_word(source)), EXIT.REFUSED)
 end
 
 -- The files of root's restore go to the owner of the directory or of its parent, if the system allows that.
@@ -155,12 +156,6 @@ local function warn_about_owner(data)
   elseif parent_uid ~= 0 then
     warn("%s belongs to root, unlike its parent; give it to the user of the node with chown -R", data)
   end
-end
-
--- The directory is complete by now, so an I/O error in a further check is only a warning.
-local function try_check(check, ...)
-  local ok <const>, why <const> = pcall(check, ...)
-  if not ok then warn("cannot check the clock or the owner: %s", why) end
 end
 
 local function warn_about_others(complete)
@@ -200,10 +195,11 @@ end
 
 --- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
 -- @tparam table complete the configuration of the new node
--- @tparam table given the options `restore` (the source), `at` and `revisions`
+-- @tparam table given the options `restore` (the source), `at`, `revisions` and `trust_clock`
 function M.restore(complete, given)
   local source <const> = given.restore
   check_restore_options(complete)
+  if not given.trust_clock then check_clock(source) end
   -- No node can connect to a wildcard address. The stored address changes when the node starts with --advertise.
   local address = address_of(complete)
   if options.is_wildcard(address) then
@@ -214,7 +210,8 @@ function M.restore(complete, given)
   if not ok then fail(tostring(result), files.is_io_error(result) and EXIT.FAILED or EXIT.REFUSED) end
   local replayed <close> = result
   local path <const> = replayed and "/dev/fd/" .. replayed.fd or source
-  local report <const>, status, message = datadir.restore(node, path, nil, given.revisions, source)
+  local report <const>, status, message = datadir.restore(node, path, nil, given.revisions, source,
+    not given.trust_clock)
   if not report then fail(message, REFUSED[status] and EXIT.REFUSED or EXIT.FAILED) end
   print(([[
 restored %s to %s
@@ -223,8 +220,9 @@ digest of the keys %s
 
 ]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest)
     .. next_steps(complete):sub(1, -2))
-  try_check(warn_about_owner, complete.data)
-  try_check(warn_about_clock, source, report)
+  -- The directory is complete by now, so an I/O error is only a warning.
+  local is_checked <const>, why <const> = pcall(warn_about_owner, complete.data)
+  if not is_checked then warn("cannot check the owner: %s", why) end
   warn_about_others(complete)
 end
 

@@ -35,11 +35,11 @@
  *     check:feed(piece) -> true                       after a failure, the check is closed
  *     check:finish() -> the same as check_snapshot    closes the check
  *
- *   datadir.restore(options, source [, now_us [, indices [, name]]]) -> {source_index =, log_entries =, is_ahead =,
- *                                                       cluster =, index =, keys =, clients =, digest =, keys_digest =}
+ *   datadir.restore(options, source [, now_us [, indices [, name [, may_be_behind]]]])
+ *     -> {source_index =, log_entries =, is_ahead =, cluster =, index =, keys =, clients =, digest =, keys_digest =}
  *     makes a new data directory (server/restore.h); the options are those of kvserver.server. `now_us` replaces the
  *     wall clock, in microseconds since 1970. `indices` is "source" (the default), "small" or "large". `name`
- *     replaces `source` in messages */
+ *     replaces `source` in messages. `may_be_behind` refuses a source that is ahead of the clock */
 #include "script/bindings/node/lua_datadir.h"
 
 #include <lauxlib.h>
@@ -404,7 +404,8 @@ static int restore(lua_State *L) {
   uint64_t now_us = (uint64_t)luaL_optinteger(L, 3, (lua_Integer)now.tv_sec * 1000000 + now.tv_nsec / 1000);
   static const char *const names[] = {
       [RESTORE_LIKE_SOURCE] = "source", [RESTORE_SMALL] = "small", [RESTORE_LARGE] = "large", NULL};
-  struct restore_clock clock = {now_us, (enum restore_indices)luaL_checkoption(L, 4, "source", names)};
+  struct restore_clock clock = {now_us, (enum restore_indices)luaL_checkoption(L, 4, "source", names),
+                                lua_toboolean(L, 6)};
   struct config config = {0};
   struct restore_report report;
   struct error err = {""};
