@@ -1,6 +1,7 @@
 -- Tests the examples, results and errors of the console commands in a cluster of three nodes.
 local admin = require "kvserver.admin.socket"
 local admin_commands = require "kvserver.admin.commands"
+local client = require "kvserver.client"
 local config = require "kvserver.node.config"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
@@ -255,6 +256,15 @@ describe("commands of the console", function()
     assert.same({ "client-7", 1, "ok" }, { clients[1].client_id, clients[1].last_seq, clients[1].reply })
     assert.equal(1, #clients)
     assert.is_nil(c:run "ops.get('n1-6f1d0c2b9a3e4857-1')")
+  end)
+
+  it("list more clients than one response of the node has", function()
+    local own <close> = console.world()
+    local http <close> = client.connect({ port = own.node:port() }, { retry_ms = 60000 })
+    for i = 1, 1001 do
+      assert.is_true(http:delete("k", { client_id = "c" .. i, seq = 1, mode = i < 1001 and "async" or "sync" }).ok)
+    end
+    assert.same({ 1001, 1001, "c999" }, { own:console():run "#sessions(), #sessions 'c', sessions()[1001].client_id" })
   end)
 
   it("show the result of an asynchronous write", function()

@@ -46,6 +46,21 @@ describe("kvctl du", function()
     assert.same({}, json.decode(kvctl.run({ endpoints = node:url() }, "du", "none/", "--keys", "-o", "json").stdout))
   end)
 
+  it("lists all folders or keys for a program", function()
+    local node <close> = http.node()
+    for i = 1, 101 do node:put(i .. "/a", "1") end
+    assert.equal(101, #json.decode(kvctl.run({ endpoints = node:url() }, "du", "-o", "json").stdout))
+    assert.equal(101, #json.decode(kvctl.run({ endpoints = node:url() }, "du", "--keys", "-o", "json").stdout))
+  end)
+
+  it("fails if the node has cut the list, unless the caller has given a limit", function()
+    local reply <const> = { folders = { { keys = 1, bytes = 3 } }, folders_count = 2, keys = 2, bytes = 6 }
+    local node <const> = { http = function() return { usage = function() return reply end } end }
+    local du <const> = admin_commands.by_name.du.in_console
+    assert.error_matches(function() du(node) end, "there are 2 folders.* give a limit")
+    assert.same(reply.folders, (du(node, "", { limit = 1 })))
+  end)
+
   it("says if client records take the room", function()
     local node <close> = http.node()
     local function du() return kvctl.run({ endpoints = node:url() }, "du", "-o", "json") end

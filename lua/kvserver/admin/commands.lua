@@ -30,7 +30,8 @@
 --                 kvserver.client, and node:call(name, ...) reaches `on_node` of a command. The default is node:call
 --     cut         function(results, ...) -> the name of a listing and, if a limit has left something out, a note for
 --                 the user. The next page of a listing has the same name, and so replaces the note
---     is_brief    function(...) -> true if the prompt shows only the first rows of the result for these arguments
+--     is_brief    function(...) -> true if the prompt shows only the first rows of the result for these arguments.
+--                 A second result replaces the end of the note "the first 100 of 250 rows; to see all, ..."
 --
 -- kvctl and a console with a URL have no admin socket. So a row with `on_node` also has one of these:
 --

@@ -87,12 +87,16 @@ function Session:show(value)
   if left_out > 0 then self:complain { message = ("(%d more items were left out)"):format(left_out) } end
 end
 
--- Shows the packed results of a call. The position at which a cut list continues is in the note about the cut, so it
--- is not shown as a second result, which would break JSON or CSV.
-local function show_all(self, values)
+-- Removes the second of the packed results of a call if the note about a cut has it, such as the position at which a
+-- list continues. As a result, it would break JSON or CSV.
+local function drop_noted_result(self, values)
   for _, cut in pairs(self.cuts) do
     if values.n == 2 and values[1] == cut.results[1] and values[2] == cut.results[2] then values.n = 1 end
   end
+end
+
+local function show_all(self, values)
+  drop_noted_result(self, values)
   for i = 1, values.n do self:show(values[i]) end
 end
 
@@ -149,11 +153,11 @@ end
 
 -- Shows the results of a statement. At the prompt, a listing that was asked for without a size shows its first rows.
 local function show_results(self, values)
+  drop_noted_result(self, values)
   local list <const> = values.n == 1 and self.style.terminal and self.brief_results[values[1]] and values[1]
   if type(list) ~= "table" or #list <= BRIEF_ROWS then return show_all(self, values) end
   self:show(setmetatable(table.move(list, 1, BRIEF_ROWS, 1, {}), getmetatable(list)))
-  self:complain { message = ("(the first %d of %d keys; to see all, add all = true, or type show(_))")
-    :format(BRIEF_ROWS, #list) }
+  self:complain { message = ("(the first %d of %d %s)"):format(BRIEF_ROWS, #list, self.brief_results[list]) }
 end
 
 local function perform(self, code, chunk, ...)

@@ -184,12 +184,16 @@ bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_re
   return is_replay;
 }
 
-bool kvsm_clients(struct kvsm *sm, struct bytes prefix, size_t limit, kvsm_found_client *found, void *context) {
+bool kvsm_clients(struct kvsm *sm, struct bytes prefix, const struct kvsm_client *after, size_t limit,
+                  kvsm_found_client *found, void *context) {
   struct kvmap_cursor cursor;
   struct bytes id, encoded;
+  uint8_t key[CLIENT_KEY_BYTES_MAX];
+  const struct bytes last =
+      after->client_id.len > 0 ? client_key_encode(after->client_id, after->token, key) : no_bytes;
   mutex_lock(&sm->mutex);
-  kvmap_seek(sm->state->clients, prefix, &cursor);
-  bool more = kvsm_next_with_prefix(&cursor, prefix, no_bytes, &id, &encoded);
+  kvmap_seek(sm->state->clients, bytes_compare(last, prefix) > 0 ? last : prefix, &cursor);
+  bool more = kvsm_next_with_prefix(&cursor, prefix, last, &id, &encoded);
   for (size_t count = 0; more && count < limit; count++) {
     struct client_record record = client_record_decode(encoded);
     uint64_t token;

@@ -7,7 +7,7 @@ local expect <const> = common.expect
 local optional <const> = signature.optional
 local ID <const> = common.ID
 
-local CLIENTS_MAX <const> = 1000 -- the maximum number of records that the command `sessions` returns
+local PAGE <const> = 1000 -- the records of one response on the admin socket
 
 return {
   {
@@ -30,22 +30,31 @@ return {
   },
   {
     name = "sessions",
-    takes = { optional("prefix", "word") },
+    takes = { optional("prefix", "word"), signature.options { after = "string", token = "count" } },
     summary = "Lists the last write of each client, which the cluster stores so that a retry is not applied twice",
     help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A retry "
-      .. "of this write gets the same result. For Consul sessions, see consul.sessions.",
-    returns = "a list of at most 1000 records",
+      .. "of this write gets the same result. after and token: begin behind the record with this client_id and token. "
+      .. "Beyond 1000 records, the list is read in pages, each at its own moment. For Consul sessions, see "
+      .. "consul.sessions.",
+    returns = "a list of records",
     example = "sessions()",
     columns = { "client_id", "last_seq", "last_index", "reply", "deleted" },
-    on_node = function(context, prefix)
-      local clients <const> = context.node:clients(prefix, CLIENTS_MAX)
+    on_node = function(context, prefix, start)
+      start = start or {}
+      local clients <const> = context.node:clients(prefix, PAGE, start.after, start.token)
       for _, one in ipairs(clients) do one.last_seq = tostring(one.last_seq) end
       return json.array(clients)
     end,
-    cut = function(results, prefix)
-      return prefix or "", #results[1] >= CLIENTS_MAX
-        and ("the list is cut after %d clients; give a longer prefix"):format(CLIENTS_MAX)
+    in_console = function(node, prefix, start)
+      local all <const> = {}
+      while true do
+        local page <const> = expect(node:call("sessions", prefix, start))
+        table.move(page, 1, #page, #all + 1, all)
+        if #page < PAGE then return all end
+        prefix, start = prefix or "", { after = page[#page].client_id, token = page[#page].token }
+      end
     end,
+    is_brief = function() return true end,
     no_http = "no route lists the clients",
   },
 }

@@ -161,10 +161,10 @@ end
 
 --- The function `is_brief` of kv.scan.
 -- @tparam ?string|table what its argument
--- @treturn boolean
+-- @return see kvserver.admin.commands
 function M.is_brief(what)
   local options <const> = options_of(what)
-  return not options.all and not options.limit
+  return not options.all and not options.limit, "keys; to see all, add all = true, or type show(_)"
 end
 
 -- Returns the statement that lists the keys which follow `last`.

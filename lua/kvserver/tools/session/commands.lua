@@ -100,11 +100,15 @@ local function bind(node, session, row)
     end
     if row.completes == "command" then return run(node, phrases.own_name(node.commands, (...))) end
     if row.shows then return run(node, session, ...) end
-    if not known.cut then return run(node, ...) end
     local results <const> = table.pack(run(node, ...))
-    local listing <const>, note <const> = known.cut(results, ...)
-    session.cuts[row.name .. " " .. listing] = note and { note = row.name .. ": " .. note, results = results } or nil
-    if session.prompting and known.is_brief and known.is_brief(...) then session.brief_results[results[1]] = true end
+    if known.cut then
+      local listing <const>, note <const> = known.cut(results, ...)
+      session.cuts[row.name .. " " .. listing] = note and { note = row.name .. ": " .. note, results = results } or nil
+    end
+    if session.prompting and known.is_brief then
+      local is_brief <const>, ending = known.is_brief(...)
+      if is_brief then session.brief_results[results[1]] = ending or "rows; to see all, type show(_)" end
+    end
     return table.unpack(results, 1, results.n)
   end
   local function finish(start_ns, ok, ...)
@@ -142,7 +146,7 @@ end
 --   - `rw`: true if commands that write are allowed
 --   - `waited_ms`: each command adds its duration to this field
 --   - `cuts`: the name of a list that a limit has cut -> its `note`, and the packed `results` of its last call
---   - `brief_results`: the set of results that the prompt shortens
+--   - `brief_results`: each result that the prompt shortens -> the end of the note about this
 --   - `print`, `show`, `style`, `prompting`: for output
 --   - `has_used_stdout`: true after anything was written to standard output
 --   - `has_file_on_stdout`, `file_summary`: a command that writes a file to standard output sets the first field, and

@@ -12,10 +12,12 @@
  *   node:standing() -> {number =, will_lead =, hooks_since =}
  *                                       `number` identifies this node's disk. `will_lead` is true while the node is
  *                                       about to lead alone. `hooks_since` is described in server/datadir.h
- *   node:clients([prefix [, limit]]) -> {{client_id =, last_seq =, last_index =, reply =, deleted =}, ...}, more
+ *   node:clients([prefix [, limit [, after [, token]]]])
+ *     -> {{client_id =, token =, last_seq =, last_index =, reply =, deleted =}, ...}, more
  *                                       the clients in the deduplication table whose id begins with `prefix`, sorted by
  *                                       id. Returns at most `limit` clients (default and maximum: CLIENTS_MAX). `reply`
- *                                       is "ok" or an error code. `more` is true if more clients match */
+ *                                       is "ok" or an error code. `more` is true if more clients match. The list begins
+ *                                       behind the client with the id `after` and this `token` */
 #include <lauxlib.h>
 #include <lua.h>
 #include <string.h>
@@ -117,8 +119,11 @@ static int look_at_clients(lua_State *L) {
   const char *prefix = luaL_optlstring(L, 2, "", &len);
   lua_Integer limit = luaL_optinteger(L, 3, CLIENTS_MAX);
   luaL_argcheck(L, limit >= 1 && limit <= CLIENTS_MAX, 3, "expected a number from 1 to 1000");
+  const struct kvsm_client after = {.client_id = luaL_opt(L, lua_check_bytes, 4, bytes_of("")),
+                                    .token = luaL_opt(L, lua_check_natural, 5, 0)};
+  luaL_argcheck(L, after.client_id.len <= CLIENT_ID_BYTES_MAX, 4, "after: too long for a client_id");
   struct buffer *copies = lua_buffer_push(L);
-  bool more = kvsm_clients(server_kvsm(server), bytes_make(prefix, len), (size_t)limit, copy_client, copies);
+  bool more = kvsm_clients(server_kvsm(server), bytes_make(prefix, len), &after, (size_t)limit, copy_client, copies);
   struct bytes left = buffer_view(copies);
   lua_newtable(L);
   for (lua_Integer i = 1; left.len > 0; i++) {
