@@ -225,7 +225,7 @@ describe("a name with several addresses", function()
     w[1] = assert(server.start(w.pki:options("n1", { listen = w.second .. ":7001", tokens = true })))
     local http <close> = client.connect(w.second .. ":7001", { retry_ms = TIMEOUT_MS })
     assert.is_true(http:readyz().ok)
-    local rows <const> = json.decode(w:kvctl("-o", "json", "health"))
+    local rows <const> = json.decode(w:run("--endpoints", ENDPOINT, "-o", "json", "health").stdout)
     assert.same({ { id = "n1", address = ENDPOINT, ready = true } }, rows)
   end)
 

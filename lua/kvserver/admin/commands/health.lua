@@ -83,8 +83,8 @@ local function find_members(access, endpoints, timeout_ms)
   error(refusal)
 end
 
--- Returns the record of one node, with the reading of its `clock`. If `member` has an id, the node must have this id,
--- and belong to `cluster`.
+-- Returns the record of one node, with the reading of its `clock`, and its `role` if it is ready. If `member` has an
+-- id, the node must have this id, and belong to `cluster`.
 local function ask_node(access, target, member, cluster, timeout_ms)
   local http <close> = targets.connect({ target }, access)
   local sent_ms <const> = uv.hrtime() // NS_PER_MS
@@ -99,8 +99,8 @@ local function ask_node(access, target, member, cluster, timeout_ms)
     return { reason = "other_node", next_action = ("the node %s of the cluster %s has the address of this member")
       :format(now.id, http.last_cluster) }
   end
-  if not now.store_full then return { id = now.id, ready = true, clock = clock } end
-  return { id = now.id, ready = true, reason = "store_full", clock = clock,
+  if not now.store_full then return { id = now.id, ready = true, role = now.role, clock = clock } end
+  return { id = now.id, ready = true, role = now.role, reason = "store_full", clock = clock,
     next_action = ("the store is full; %s; delete keys (see kvctl du), or raise this limit"):format(now.store_full) }
 end
 
@@ -147,6 +147,15 @@ local function warn_of_strangers(endpoints, given, nodes, found)
   end
 end
 
+-- Returns whether the rows of the endpoints can replace those of the members, as before the first token of a cluster.
+local function stands_for_cluster(rows, leader_id)
+  if not leader_id then return false end
+  for _, row in ipairs(rows) do
+    if row.id ~= leader_id then return true end
+  end
+  return false
+end
+
 -- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
 local function run(shell, call)
   local access <const>, timeout_ms <const> = shell.node.access, shell.node.access.retry_ms
@@ -156,7 +165,6 @@ local function run(shell, call)
   local deadline_ms <const> = task.now_ms() + timeout_ms
   local found, lacks_token
   if not call.given.node then found, lacks_token = find_members(access, given, math.ceil(timeout_ms / 2)) end
-  if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end
   found = found or {}
   local members <const>, left_ms <const> = found.members or endpoints, math.max(1, deadline_ms - task.now_ms())
   local answers <const> = {}
@@ -164,11 +172,12 @@ local function run(shell, call)
     answers[i] = task.spawn(ask_member, access, given, member, found.cluster, left_ms)
   end
   local rows <const>, problems <const>, is_led = setmetatable({}, ROWS), {}, false
-  local readings <const>, hint = {}, ""
+  local readings <const>, hint, leader_id = {}, "", nil
   for i, member in ipairs(members) do
     local row <const> = answers[i]:join()
     row.id, row.address, row.ready = member.id or row.id, member.address, row.ready or false
-    readings[#readings + 1], row.clock = row.clock, nil
+    if row.role == "leader" then leader_id = row.id end
+    readings[#readings + 1], row.clock, row.role = row.clock, nil, nil
     row.behind = row.behind ~= 0 and row.behind or nil
     rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
     if not row.ready then problems[#problems + 1] = ("%s (%s)"):format(row.id or row.address, row.reason) end
@@ -186,6 +195,11 @@ local function run(shell, call)
   if nodes and next(nodes, (next(nodes))) then hint = "" end -- the endpoint stands for several nodes
   if mixed and not (majority and majority.is_unanimous) then error(mixed, 0) end
   if mixed then arguments.warn("health: " .. mixed) end
+  if lacks_token and not stands_for_cluster(rows, leader_id) then
+    error(("the list of members needs a token; set KVSERVER_TOKEN, name the leader and the other members as endpoints, "
+      .. "or ask a single node with --node %s"):format(node_option(endpoints, endpoints[1])), 0)
+  end
+  if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))
   end
@@ -222,8 +236,8 @@ return {
       summary = "Shows whether all members are ready to serve", connects_itself = true, run = run,
       help = "The command asks all members at the same time, and ends within --timeout. The exit code is 0 if all are "
         .. "ready, 3 if none of them responds or has a leader, and otherwise 1, as for endpoints of different "
-        .. "clusters. If the cluster needs a token and there is none, the command asks only the endpoints: 0 then "
-        .. "means that these are ready, although other members can be down.",
+        .. "clusters. If the cluster needs a token and there is none, the exit code is 1. But if there are several "
+        .. "endpoints and one of them leads, the command checks these instead of the members.",
       more_flags = { {
         flag = "--node", argument = "HOST:PORT", help = "Ask only this node instead of the members; needs no token",
         parse = function(text) return endpoint.parse(text) and text, "HOST:PORT or a URL" end,
