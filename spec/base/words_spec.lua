@@ -6,6 +6,7 @@ describe("a duration", function()
       ["90s"] = 90000, ["1.5s"] = 1500, ["1m30s"] = 90000, ["24h"] = 86400000, ["10.0s"] = 10000, ["5000ms"] = 5000,
       ["1h0m0.25s"] = 3600250, [".5s"] = 500, ["1.s"] = 1000, ["0"] = 0, ["+2m"] = 120000, ["500us"] = 0.5,
       ["500µs"] = 0.5, ["250000ns"] = 0.25, ["1.9714298248291016s"] = 1971.429824, ["87600h"] = 315360000000,
+      ["7d"] = 604800000, ["1.5d"] = 129600000, ["1d12h"] = 129600000,
     } do
       assert.equal(ms, types.duration_ms(text), text)
     end
@@ -14,7 +15,7 @@ describe("a duration", function()
 
   it("needs a unit after each number, and is neither negative nor too long", function()
     for _, text in ipairs {
-      "", "+", "5", "s", ".s", "1m30", "1 s", "1s ", "-1s", "1d", "1e3s", "1S", "1sec", "1.2.3s", "1s\0", "2562048h",
+      "", "+", "5", "s", ".s", "1m30", "1 s", "1s ", "-1s", "1w", "1e3s", "1S", "1sec", "1.2.3s", "1s\0", "2562048h",
       ("9"):rep(60) .. "ns",
     } do
       assert.is_nil(types.duration_ms(text), text)

@@ -44,7 +44,7 @@ describe("a duration", function()
   end)
 
   it("is rejected if its format is invalid, and the error quotes the text", function()
-    for _, text in ipairs { "", "80", "ms", "80 ms", "-1s", "1d", "1s ", "1e3s", 80 } do
+    for _, text in ipairs { "", "80", "ms", "80 ms", "-1s", "1w", "1s ", "1e3s", 80 } do
       local ok, why = pcall(texts.ms, text)
       assert.is_false(ok)
       assert.truthy(why:find('expected a duration such as "80ms", "3s" or "2m", got ' .. text, 1, true))

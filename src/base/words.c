@@ -26,8 +26,8 @@ static uint64_t take_unit(struct bytes *rest) {
   static const struct {
     const char *name;
     uint64_t ns;
-  } units[] = {{"ns", 1},         {"us", 1000},      {"\xc2\xb5s", 1000}, {"\xce\xbcs", 1000},
-               {"ms", NS_PER_MS}, {"s", 1000000000}, {"m", 60000000000},  {"h", 3600000000000}};
+  } units[] = {{"ns", 1},         {"us", 1000},       {"\xc2\xb5s", 1000},  {"\xce\xbcs", 1000},  {"ms", NS_PER_MS},
+               {"s", 1000000000}, {"m", 60000000000}, {"h", 3600000000000}, {"d", 86400000000000}};
   for (size_t i = 0; i < sizeof units / sizeof *units; i++)
     if (take_text(rest, units[i].name)) return units[i].ns;
   return 0;

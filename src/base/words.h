@@ -6,8 +6,8 @@
 #include "base/bytes.h"
 
 /* Parses a duration as Go's time.ParseDuration does: one or more numbers, each with an optional fraction and one of the
- * units ns, us, µs, ms, s, m and h. Examples: 90s, 1.5s, 1m30s, 24h. Only "0" needs no unit. Returns false for any
- * other text, for a negative duration, and for more than INT64_MAX nanoseconds (292 years). */
+ * units ns, us, µs, ms, s, m and h. Unlike Go, also takes d for 24h. Examples: 90s, 1.5s, 1m30s, 7d. Only "0" needs no
+ * unit. Returns false for any other text, for a negative duration, and for more than INT64_MAX ns (292 years). */
 bool duration_parse_ns(struct bytes text, uint64_t *ns);
 /* Like duration_parse_ns, but also returns false above `max_ms`. Rounds up, so that a TTL or a wait never ends early. */
 bool duration_parse_ms(struct bytes text, uint64_t max_ms, uint64_t *ms);

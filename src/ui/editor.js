@@ -33,7 +33,7 @@ function jsonError(text = "") {
  * @returns {string} the exact duration, in the largest unit that fits
  */
 function ttlText(ms) {
-  const units = Object.entries({ h: 3600000, min: 60000, s: 1000 });
+  const units = Object.entries({ d: 86400000, h: 3600000, min: 60000, s: 1000 });
   const [unit, size] = units.find(([, size]) => ms % size === 0) ?? ["ms", 1];
   return `${ms / size} ${unit}`;
 }

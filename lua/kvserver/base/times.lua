@@ -46,12 +46,10 @@ local function offset_of(zone)
   return (sign == "-" and -1 or 1) * (tonumber(hours) * 60 + tonumber(minutes)) * MINUTE_MS
 end
 
--- Durations have no unit for days, because most of them are timeouts. Here they can begin with one.
 local function parse_ago(duration)
-  local days <const>, rest <const> = duration:match "^(%d%d?%d?%d?%d?)d(.*)$"
-  local ms <const> = rest == "" and 0 or types.duration_ms(rest or duration)
+  local ms <const> = types.duration_ms(duration)
   if not ms then return nil, 'a duration before "ago", such as "90m ago" or "2d12h ago"' end
-  return M.now() - tonumber(days or 0) * M.DAY_MS - math.ceil(ms)
+  return M.now() - math.ceil(ms)
 end
 
 --- Parses a time: RFC 3339, also with a space for the T and without seconds, or a duration followed by "ago".

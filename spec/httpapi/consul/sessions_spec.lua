@@ -30,6 +30,7 @@ describe("a session", function()
     local c <close> = consul.cluster()
     for body, expected in pairs {
       ['{"TTL":"9.9s"}'] = "^500 Invalid Session TTL", ['{"TTL":"24h1s"}'] = "^500 Invalid Session TTL",
+      ['{"TTL":"1d"}'] = "^500 Session TTL '1d' invalid",
       ['{"TTL":"x"}'] = "^500 Session TTL 'x' invalid", ['{"TTL":10}'] = "^400 .*TTL: expected a string",
       ['{"TTL":"10s","Checks":["web"]}'] = "^400 Checks: kvserver has no health checks",
       ['{"TTL":"10s","ServiceChecks":[{"ID":"web"}]}'] = "^400 Checks",
