@@ -19,6 +19,16 @@ local function shown(value, style)
   return (render.text(value, style))
 end
 
+describe("a table with gaps, or with keys below 1", function()
+  it("is a record, even if its length equals the number of its keys", function()
+    assert.same({ ["0"] = "a", ["1"] = "b", ["2"] = "c", ["4"] = "d" },
+      json.decode(shown({ [0] = "a", "b", "c", nil, "d" }, { format = "json" })))
+    for _, format in ipairs { "auto", "lua", "table", "yaml", "csv", "markdown", "raw" } do
+      assert.matches("x1.*x2.*x3", shown({ [-1] = "x1", "x2", nil, "x3" }, { format = format }))
+    end
+  end)
+end)
+
 describe("a list of records", function()
   it("is an aligned table on a terminal, even with wide characters", function()
     assert.equal(" k    |         n\n------+-----------\n 世界 |         1\n a    | 1,234,567",

@@ -30,14 +30,17 @@ static void push_from_metatable(lua_State *L, int table, const char *name) {
 
 enum view_kind view_kind_of(lua_State *L, int view) {
   if (!lua_istable(L, view)) return VIEW_LEAF;
-  lua_Unsigned count = 0;
+  lua_Integer count = 0, last = 0; /* the length of a table with gaps is any of its borders, so it proves nothing */
   for (lua_pushnil(L); lua_next(L, view) != 0; lua_pop(L, 1), count++) {
-    if (lua_isinteger(L, -2)) continue;
-    lua_pop(L, 2);
-    return VIEW_RECORD;
+    const lua_Integer key = lua_isinteger(L, -2) ? lua_tointeger(L, -2) : 0;
+    if (key < 1) {
+      lua_pop(L, 2);
+      return VIEW_RECORD;
+    }
+    if (key > last) last = key;
   }
   push_from_metatable(L, view, "is_record");
-  const bool is_record = lua_toboolean(L, -1) || count != lua_rawlen(L, view);
+  const bool is_record = lua_toboolean(L, -1) || count != last;
   lua_pop(L, 1);
   return is_record ? VIEW_RECORD : VIEW_LIST;
 }
