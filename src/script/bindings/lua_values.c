@@ -2,7 +2,9 @@
 
 #include <inttypes.h>
 #include <lauxlib.h>
+#include <locale.h>
 #include <stdio.h>
+#include <string.h>
 
 void lua_set_integer(lua_State *L, const char *field, uint64_t value) {
   lua_pushinteger(L, (lua_Integer)value);
@@ -79,6 +81,16 @@ static const char *const buffer_type = "kvserver.buffer";
 static int collect(lua_State *L) {
   buffer_deinit(luaL_checkudata(L, 1, buffer_type));
   return 0;
+}
+
+void lua_append_number_text(struct buffer *out, const char *text) {
+  const char *point = localeconv()->decimal_point, *at = strstr(text, point);
+  if (at != NULL) {
+    buffer_append(out, text, (size_t)(at - text));
+    buffer_append_byte(out, '.');
+    text = at + strlen(point);
+  }
+  buffer_append_text(out, text);
 }
 
 struct buffer *lua_buffer_push(lua_State *L) {

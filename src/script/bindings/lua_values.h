@@ -29,6 +29,10 @@ uint64_t lua_check_natural(lua_State *L, int arg);
 struct bytes lua_check_bytes(lua_State *L, int arg); /* returns the string argument `arg`, borrowed */
 void lua_push_bytes(lua_State *L, struct bytes view);
 
+/* Appends the text of a number that printf or Lua has written. Its decimal point becomes a full stop, whatever locale
+ * a script has set. */
+void lua_append_number_text(struct buffer *out, const char *text);
+
 /* Pushes a userdata that owns an empty buffer. The garbage collector frees the buffer, so code that fills it can raise
  * errors without leaking memory. The pointer is valid while the userdata is reachable, for example on the stack. */
 struct buffer *lua_buffer_push(lua_State *L);

@@ -52,7 +52,7 @@ local function leaf_text(view)
   if view == json.null then return "null" end
   if type(view) == "string" then return string_text(view) end
   if type(view) == "table" or OTHER[type(view)] then return "null # " .. views.text(view) end
-  return FLOATS[tostring(view)] or tostring(view)
+  return FLOATS[tostring(view)] or texts.neutral(view)
 end
 
 local add_yaml
@@ -215,7 +215,7 @@ function formats.lua(view, _, indent)
   -- Writes a float with 14 digits if that loses no precision. Otherwise uses %q, which also writes inf as valid Lua.
   if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)
-    return tonumber(short) == view and tostring(view) or ("%q"):format(view)
+    return tonumber(short) == view and texts.neutral(view) or ("%q"):format(view)
   end
   if OTHER[type(view)] then return ("nil --[[ %s ]]"):format(tostring(view):gsub("[%c%]]", "?")) end
   if type(view) ~= "table" then return tostring(view) end

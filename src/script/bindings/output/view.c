@@ -195,6 +195,9 @@ static void write_text(lua_State *L, int view, struct view_style style, const st
     buffer_append_text(out, " bytes)");
   } else if (lua_isinteger(L, view)) {
     write_integer(lua_tointeger(L, view), style.has_thousands, out);
+  } else if (lua_type(L, view) == LUA_TNUMBER) {
+    lua_append_number_text(out, luaL_tolstring(L, view, NULL));
+    lua_pop(L, 1);
   } else if (view_is_null(L, view)) {
     buffer_append_text(out, "nil");
   } else if (!lua_istable(L, view)) {

@@ -43,7 +43,7 @@ void lua_json_write_number(lua_State *L, int index, struct buffer *out) {
   char text[NUMBER_CHARS_MAX];
   snprintf(text, sizeof text, "%.15g", number);
   if (strtod(text, NULL) != number) snprintf(text, sizeof text, "%.17g", number);
-  buffer_append_text(out, text);
+  lua_append_number_text(out, text);
 }
 
 /* Also escapes DEL, so that the text is safe for a terminal. */

@@ -203,8 +203,9 @@ local function tag_of(result, options)
 end
 
 local function test_case(result, options)
-  local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(
-    escape(result.path or options.file), escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
+  local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%s"'):format(
+    escape(result.path or options.file), escape(result.name), escape(result.world),
+    texts.neutral((result.wall_ms or 0) / 1000, "%.3f"))
   local tag <const> = tag_of(result, options)
   local children <const> = {}
   if tag then
