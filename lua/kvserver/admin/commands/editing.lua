@@ -69,9 +69,9 @@ local function copy_row(name, own)
     end
     return table.concat(parts, "; ")
   end
-  local safety <const> = "A target that already has the value counts as done. Up to 128 keys are written at once. More "
-    .. "keys take several batches, and an interrupted command can be repeated. If another client changes a source or a "
-    .. "target meanwhile, the command leaves this key alone, and fails."
+  local safety <const> = "A target that already has the value counts as done. Up to 128 keys are written at once, or "
+    .. "fewer with flags. More take several batches, and an interrupted command can be repeated. If another client "
+    .. "changes a source or a target meanwhile, the command leaves this key alone, and fails."
   return {
     name = "kv." .. name, writes = true, only_reads = is_dry_run,
     takes = {
