@@ -32,6 +32,7 @@ local NODE_ERROR <const>, PAGE <const> = '^%s*{%s*"ok":%s*false,%s*"err_code":',
 local NODE_LISTING <const> = '^%s*{%s*"ok":%s*true,%s*"entries":%s*%['
 local ETCD_ERROR_FIELDS <const> = { error = true, message = true, code = true, details = true }
 local ERROR_BYTES_MAX <const> = 4096
+local INI_START_BYTES <const> = 4096
 local INI_SECTION <const> = '%f[^\0\n]%[%a[%w _.:"-]*%]%f[\0\r\n]'
 
 --- Maps the name of each format to the format.
@@ -68,7 +69,8 @@ local function refuse_responses(input, given)
 end
 
 local function guess(input, begins_as_env)
-  local name <const> = not (begins_as_env or input.head:find(INI_SECTION)) and json_formats.recognize(input)
+  local is_ini <const> = input.head:sub(1, INI_START_BYTES):find(INI_SECTION) -- a section looks like a JSON list
+  local name <const> = not (begins_as_env or is_ini) and json_formats.recognize(input)
   if name then return name end
   local count, first, first_text, has_assignment, has_rows, has_section = 0, nil, "", false, false, false
   for text, line in input:lines() do

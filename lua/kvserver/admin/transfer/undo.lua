@@ -28,11 +28,11 @@ local M = {}
 local RECORD <const> = ">zi8i8i8Bi8i8i8s1"
 local HAD_LEASE <const>, IS_OUTSIDE <const>, LACKS_DETAILS <const> = 1, 2, 4
 -- A key for the second pass: its fate; the key; its version; the offset (-1: none), size and flags of its earlier
--- value. Its TRAIL follows: for each change by a move, the index, 1 for a deletion, and the hash of the value.
-local NOTE <const>, TRACE <const> = "<Bs4i8i8i8s1", "<i8Bi8"
+-- value; and its TRAIL, which has for each change by a move the index, 1 for a deletion, and the hash of the value.
+local NOTE <const>, TRACE <const> = "<Bs4i8i8i8s1s4", "<i8Bi8"
 local IS_BACK <const>, STAYS <const>, IS_POSTPONED <const> = 1, 2, 3
 local WRITES <const>, DELETES <const> = 1, 2
-local GROUP_KEYS <const> = 5000 -- their present entries are read together
+local GROUP_KEYS <const> = 2000 -- their present entries are read together
 local MISSING <const> = { modified = 0, hash = 0 }
 
 local PARTIAL <const> = "to undo only the other keys, pass --partial (in Lua: partial = true)"
@@ -143,7 +143,7 @@ local function decide_each(run, node)
   local next_change <const> = each_key(run)
   run.values:rewind()
   repeat
-    local changes <const>, keys <const>, present <const> = {}, {}, {}
+    local changes <const>, keys <const>, present <const>, notes <const> = {}, {}, {}, {}
     for change in next_change do
       if change.bits & IS_OUTSIDE == 0 or change.trail[1] then
         changes[#changes + 1], keys[#keys + 1] = change, change.key
@@ -158,10 +158,11 @@ local function decide_each(run, node)
       local entry <const> = present[change.key] or MISSING
       local fate <const> = decide(run, change, entry)
       if fate == IS_POSTPONED or change.trail[fate == STAYS and 1 or 2] then
-        run.notes:push(NOTE:pack(fate, change.key, entry.modified, change.offset, change.size, change.flags or "")
-          .. table.concat(change.trail))
+        notes[#notes + 1] = NOTE:pack(fate, change.key, entry.modified, change.offset, change.size, change.flags or "",
+          table.concat(change.trail))
       end
     end
+    run.notes:push(table.concat(notes))
     run.work.line:show("checked %d keys", run.keys)
   until #keys < GROUP_KEYS
 end
@@ -171,11 +172,11 @@ end
 -- Follows the trail of a key. `lost` maps the index of a move to the set of the hashes of its deleted values that do
 -- not come back. With `stays`, the key itself does not come back. Returns whether the key must not be deleted, whether
 -- it must not be overwritten, and whether `lost` has grown.
-local function follow_trail(note, at, lost, stays)
-  local is_from_move, has_lost_value, has_grown = false, false, false
-  while at <= #note do
+local function follow_trail(trail, lost, stays)
+  local is_from_move, has_lost_value, has_grown, at = false, false, false, 1
+  while at <= #trail do
     local index, deletes, hash
-    index, deletes, hash, at = TRACE:unpack(note, at)
+    index, deletes, hash, at = TRACE:unpack(trail, at)
     if deletes == 0 then
       is_from_move, has_lost_value = is_from_move or lost[index] ~= nil, has_lost_value or (lost[index] or {})[hash]
     else
@@ -191,10 +192,20 @@ end
 
 -- Returns whether a key may carry a lost value, and whether `lost` has grown.
 local function judge(note, lost)
-  local fate <const>, _, _, offset <const>, _, _, at <const> = NOTE:unpack(note)
-  local is_from_move <const>, has_lost_value <const>, has_grown <const> = follow_trail(note, at, lost, fate == STAYS)
-  local carries <const> = fate == IS_POSTPONED and (has_lost_value or offset < 0 and is_from_move)
-  return carries, carries and select(3, follow_trail(note, at, lost, true)) or has_grown
+  local is_from_move <const>, has_lost_value <const>, has_grown = follow_trail(note.trail, lost, note.fate == STAYS)
+  local carries <const> = note.fate == IS_POSTPONED and (has_lost_value or note.offset < 0 and is_from_move)
+  return carries, carries and select(3, follow_trail(note.trail, lost, true)) or has_grown
+end
+
+local function each_note(run, visit)
+  local note <const> = {}
+  for group in run.notes:texts() do
+    local at = 1
+    while at <= #group do
+      note.fate, note.key, note.modified, note.offset, note.size, note.flags, note.trail, at = NOTE:unpack(group, at)
+      visit(note)
+    end
+  end
 end
 
 -- A key that stays can be the source of an earlier move, so the search repeats until it finds no further lost value.
@@ -202,19 +213,16 @@ local function decide_postponed(run)
   local lost <const> = {}
   repeat
     local has_grown = false
-    for note in run.notes:texts() do has_grown = select(2, judge(note, lost)) or has_grown end
+    each_note(run, function(note) has_grown = select(2, judge(note, lost)) or has_grown end)
   until not has_grown
-  for note in run.notes:texts() do
-    local fate <const>, key, modified, offset, size, flags = NOTE:unpack(note)
-    if judge(note, lost) then
-      keep(run, key, "carrying")
-    elseif fate == IS_POSTPONED then
-      local value <const> = earlier_value(run, offset, size)
-      run.work:step({ {
-        key = key, modified = modified, value = value, deletes = not value, flags = flags ~= "" and flags or nil,
-      } }, "overwrites")
-    end
-  end
+  each_note(run, function(note)
+    if judge(note, lost) then return keep(run, note.key, "carrying") end
+    if note.fate ~= IS_POSTPONED then return end
+    local value <const> = earlier_value(run, note.offset, note.size)
+    local flags <const> = note.flags ~= "" and note.flags or nil
+    run.work:step({ { key = note.key, modified = note.modified, value = value, deletes = not value, flags = flags } },
+      "overwrites")
+  end)
 end
 
 -- ---- the command ----
