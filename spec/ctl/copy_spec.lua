@@ -228,6 +228,15 @@ describe("kv.copy and kv.move #long", function()
     assert.equal("7", w:flags "b")
   end)
 
+  it("refuse to move a key onto another key of the lease that ends with it", function()
+    local w <close> = world()
+    w:run("kv.put", "guest", "2", { lease = w:run("kv.put", "owner", "1", { ttl = "1h" }).lease })
+    for _, dry_run in ipairs { true, false } do
+      w:assert_fails('ends with its source: "guest"', "kv.move", "owner", "guest",
+        { overwrite = true, dry_run = dry_run })
+    end
+  end)
+
   it("keep flags beside leases", function()
     local w <close> = world()
     w:put_flagged("a/flags", "1", 7)

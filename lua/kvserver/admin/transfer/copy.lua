@@ -23,6 +23,7 @@ local OTHER_VALUE <const> = { "a target already has another value", OVERWRITE }
 local OTHER_FLAGS <const> = { "a target has the value with other flags", OVERWRITE }
 local OTHER_LIFE <const> = { "a target has the value, but only one of the two keys expires", OVERWRITE }
 local HELD <const> = { "a Consul session holds a key", "release its lock first" }
+local OWN_GUEST <const> = { "a target has the lease that ends with its source", "delete the target first" }
 
 -- ---- reading ----
 
@@ -90,6 +91,8 @@ local function add_move(work, key, source, target_key, target, options)
   if target.session then return work:keep(target_key, HELD) end
   local loss <const> = loss_in(target, source)
   if loss and not options.overwrite then return work:keep(target_key, loss) end
+  -- The target would remain a guest of the lease, so the node refuses to delete the source.
+  if source.lease_role == "owner" and target.lease == source.lease then return work:keep(target_key, OWN_GUEST) end
   -- A target with the same value is left alone, unless the lease or the flags of the source would be lost with it, or
   -- the value would expire with the target.
   local write <const> = { key = target_key, modified = target.modified }
