@@ -122,6 +122,17 @@ describe("kv.undo #long", function()
     w:assert_fails("has or had a lease", "kv.undo", w:run("kv.put", "a", "1", { ttl = "1m" }).index)
   end)
 
+  it("counts a key as done if the entries have given it its earlier lease again, or none again", function()
+    local w <close> = world()
+    w:run("kv.put", "leased", "1", { ttl = "1h" })
+    w:run("kv.put", "permanent", "1")
+    local first <const> = w:run("kv.put", "permanent", "2", { ttl = "1h" }).index
+    w:run("kv.put", "permanent", "1")
+    w:run("kv.move", "leased", "elsewhere")
+    w:run("kv.move", "elsewhere", "leased")
+    assert.same({}, w:run("kv.undo", first .. ".." .. w:last_index()).kept)
+  end)
+
   it("keeps the keys that have or had a lease, or that a session holds", function()
     local w <close> = world()
     w:run("kv.mput", { gets_lease = "1", held = "0" })

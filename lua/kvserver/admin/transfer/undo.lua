@@ -24,8 +24,8 @@ local types = require "kvserver.types"
 local M = {}
 
 -- A change: its key as a word, which has no NUL; its number; its index; the hash of its value, or 0 for a deletion; its
--- bits; and of the replaced entry, the hash (0: none), offset and size of the value, and the flags.
-local RECORD <const> = ">zi8i8i8Bi8i8i8s1"
+-- bits; and of the replaced entry, the hash (0: none), offset and size of the value, the flags, and the lease or 0.
+local RECORD <const> = ">zi8i8i8Bi8i8i8s1i8"
 local HAD_LEASE <const>, IS_OUTSIDE <const>, LACKS_DETAILS <const> = 1, 2, 4
 -- A key for the second pass: its fate; the key; its version; the offset (-1: none), size and flags of its earlier
 -- value; and its TRAIL, which has for each change by a move the index, 1 for a deletion, and the hash of the value.
@@ -60,25 +60,25 @@ local function add_change(run, index, change, is_outside)
   if previous.details_unknown then bits = bits | LACKS_DETAILS end
   run.records:add(RECORD:pack(spelling.to_word(change.key), run.count, index,
     change.value and types.hash(change.value) or 0, bits, previous.value and types.hash(previous.value) or 0, offset,
-    #value, previous.flags or ""))
+    #value, previous.flags or "", previous.lease or 0))
   run.work.line:show("read %d changes", run.count)
 end
 
 -- Returns an iterator over the keys that the entries have changed. It gives a table with `key`; `old_hash`, `offset`,
--- `size` and `flags` of the earlier entry; `index` and `hash` of the last change by the entries; `bits`; `trail`; and
--- `is_deleted_later`.
+-- `size`, `flags`, `lease` and `was_leased` (also by a session) of the earlier entry; `index` and `hash` of the last
+-- change by the entries; `bits`; `trail`; and `is_deleted_later`.
 local function each_key(run)
   local next_record <const> = run.records:each()
   local record = next_record()
   return function()
     local found, word_of_found = nil, nil
     while record do
-      local word <const>, _, index, hash, bits, old_hash, offset, size, flags = RECORD:unpack(record)
+      local word <const>, _, index, hash, bits, old_hash, offset, size, flags, lease = RECORD:unpack(record)
       if found and word ~= word_of_found then return found end
       if index <= run.last then
         word_of_found, found = word, found or {
           key = spelling.from_word(word), old_hash = old_hash, offset = old_hash ~= 0 and offset or -1, size = size,
-          flags = flags ~= "" and flags or nil, bits = 0, trail = {},
+          flags = flags ~= "" and flags or nil, lease = lease, was_leased = bits & HAD_LEASE ~= 0, bits = 0, trail = {},
         }
         found.index, found.hash, found.bits = index, hash, found.bits | bits
         if run.effects[index] == WRITES | DELETES or hash == 0 and found.trail[1] then
@@ -125,7 +125,8 @@ local function decide(run, change, entry)
   end
   local had_lease <const>, can_restore <const> = change.bits & HAD_LEASE ~= 0, is_unchanged(change, entry)
   -- A lease cannot come back, so any lease counts if somebody has restored the key since.
-  local has_old_life <const> = had_lease == entry.has_lease and not (had_lease and can_restore)
+  local has_old_life = not entry.has_lease
+  if change.was_leased then has_old_life = entry.lease == change.lease or entry.has_lease and not can_restore end
   if has_old_value and entry.flags == change.flags and has_old_life then return IS_BACK end
   if had_lease or entry.has_lease or not can_restore then
     keep(run, change.key, (had_lease or entry.has_lease) and "leased" or "changed")
@@ -151,8 +152,10 @@ local function decide_each(run, node)
       if #keys == GROUP_KEYS then break end
     end
     entries.lookup(node, keys, function(key, value, modified, details)
-      local has_lease <const> = details.lease ~= nil or details.session ~= nil
-      present[key] = { modified = modified, hash = types.hash(value), flags = details.flags, has_lease = has_lease }
+      present[key] = {
+        modified = modified, hash = types.hash(value), flags = details.flags, lease = details.lease,
+        has_lease = details.lease ~= nil or details.session ~= nil,
+      }
     end)
     for _, change in ipairs(changes) do
       local entry <const> = present[change.key] or MISSING
