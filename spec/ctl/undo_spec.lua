@@ -174,6 +174,17 @@ describe("kv.undo #long", function()
     end
   end)
 
+  it("restores the flags of a key with a moved value, if that is also its earlier value", function()
+    local w <close> = world()
+    w:put_flagged("a", "1", 7)
+    local first <const> = w:run("kv.put", "b", "1").index
+    w:run("kv.move", "b", "a", { overwrite = true })
+    local range <const> = first .. ".." .. w:last_index()
+    w:run("kv.put", "b", "new")
+    assert.same({ "b" }, w:run("kv.undo", range, PARTIAL).kept)
+    assert.equal("7", w:flags "a")
+  end)
+
   it("restores keys before it deletes others", function()
     local w <close> = world()
     w:run("kv.put", "z", "1")

@@ -112,7 +112,8 @@ local function is_unchanged(change, entry)
   return entry.modified == change.index and entry.hash == change.hash
 end
 
--- Returns the fate of a key. Only a missing key gets its step at once, because that cannot lose a value.
+-- Returns the fate of a key. It gets its step at once only if that cannot lose a value: the key is missing, or only its
+-- flags differ.
 local function decide(run, change, entry)
   local has_old_value <const> = entry.hash == change.old_hash
   local left_alone <const> = has_old_value and IS_BACK or STAYS
@@ -132,11 +133,10 @@ local function decide(run, change, entry)
     keep(run, change.key, (had_lease or entry.has_lease) and "leased" or "changed")
     return left_alone
   end
-  if entry.modified ~= 0 then return IS_POSTPONED end
-  run.restores_keys = true
-  run.work:step { {
-    key = change.key, modified = 0, value = earlier_value(run, change.offset, change.size), flags = change.flags,
-  } }
+  if entry.modified ~= 0 and not has_old_value then return IS_POSTPONED end
+  run.restores_keys = run.restores_keys or entry.modified == 0
+  local value <const> = earlier_value(run, change.offset, change.size)
+  run.work:step { { key = change.key, modified = entry.modified, value = value, flags = change.flags } }
   return IS_BACK
 end
 
