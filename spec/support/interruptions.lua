@@ -16,6 +16,7 @@ local directory = require "spec.support.directory"
 local errors = require "kvserver.errors"
 local follow = require "kvserver.admin.saved_log.follow"
 local gateway = require "spec.support.gateway"
+local import = require "kvserver.admin.transfer.import"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
@@ -105,13 +106,37 @@ function World:fail_leader()
   self.leader = self.cluster:wait_leader()
 end
 
--- Sends a request of Consul's API, which the client does not retry.
-function World:consul(method, path, body)
+--- Sends a request that the client does not retry, such as one of Consul's API, until a node answers it.
+-- @tparam string method
+-- @tparam string path
+-- @tparam[opt] string body
+-- @treturn table the response
+function World:request(method, path, body)
   return wait_until(function()
     local response <const> = self.client:http(method, path, { body = body })
     if response and response.status < 500 then return response end
     self.client:leave_node()
   end, 10)
+end
+
+--- Calls a function when no other such call is under way, so that writes and failures have a known order.
+-- @tparam function f
+-- @param ... its arguments
+function World:in_turn(f, ...)
+  wait_until(function() return not self.is_busy end)
+  self.is_busy = true
+  f(...)
+  self.is_busy = false
+end
+
+--- Forwards a request of the gateway, and lets the leader fail at a random moment on its way.
+-- @param request see spec.support.gateway
+-- @treturn ?table the response
+function World:forward_with_failure(request)
+  local sent <const> = task.spawn(request.forward, request)
+  for _ = 1, random.int(0, 12) do task.yield() end
+  self:fail_leader()
+  return sent:join()
 end
 
 function World:__close()
@@ -156,7 +181,7 @@ function Trial:write_with_flags(keys)
     values[i] = self:new_value(flags)
     operations[i + 1] = { KV = { Verb = "set", Key = key, Flags = flags, Value = types.base64_encode(values[i]) } }
   end
-  local response <const> = self.world:consul("PUT", "/v1/txn", json.encode(operations))
+  local response <const> = self.world:request("PUT", "/v1/txn", json.encode(operations))
   assert(response.status == 200, response.body)
   for i, key in ipairs(keys) do self.acknowledged[values[i]] = key end
 end
@@ -195,26 +220,30 @@ function Trial:write_at_random()
   end
 end
 
--- Calls a function when no other write or failure is under way.
-function Trial:in_turn(f, ...)
-  wait_until(function() return not self.is_busy end)
-  self.is_busy = true
-  f(...)
-  self.is_busy = false
-end
-
 -- ---- the command ----
 
--- Starts a command. Returns a function that kills it, and one that waits for its end and returns its error.
-local function start_in_process(world, addresses, call)
+local function ignore() end
+
+--- Starts a command in this process.
+-- @param world
+-- @tparam table addresses id -> HOST:PORT, of the nodes or of the gateway
+-- @tparam table call the `name` of the command, its arguments as a list, and its options
+-- @tparam[opt] function on_changes see `finish` in kvserver.admin.transfer.plan
+-- @treturn function kills the command
+-- @treturn function waits for its end, and returns its error; or else nil and its result
+function M.start_in_process(world, addresses, call, on_changes)
+  on_changes = on_changes or ignore
   local worker <const> = task.spawn(function()
     local node <close> = world:connect(addresses)
-    if call.name == "undo" then return pcall(undo.run, node, call[1], call, function() end) end
-    return pcall(copy.run, node, call.name, call[1], call[2], call, function() end)
+    if call.name == "undo" then return pcall(undo.run, node, call[1], call, on_changes) end
+    if call.name == "import" then return pcall(import.run, node, call[1], call, on_changes) end
+    return pcall(copy.run, node, call.name, call[1], call[2], call, on_changes)
   end)
   return function() worker:cancel() end, function()
-    local has_ended <const>, ok <const>, why <const> = pcall(worker.join, worker)
-    if has_ended and not ok then return ("%s: %s"):format(errors.kind_of(why), why) end
+    local has_ended <const>, ok <const>, result <const> = pcall(worker.join, worker)
+    if not has_ended then return nil end
+    if ok then return nil, result end
+    return ("%s: %s"):format(errors.kind_of(result), result)
   end
 end
 
@@ -249,30 +278,30 @@ function Trial:deliver_late()
   end
 end
 
-local function kind_of(request)
+--- Classifies a request of a command.
+-- @param request see spec.support.gateway
+-- @treturn string "read" or "write"
+function M.kind_of(request)
   return (request.target == "/v1/txn" or request.headers["X-Seq"]) and "write" or "read"
 end
 
 function Trial:on_request(request)
   local run <const>, world <const> = self.runs[#self.runs], self.world
   if run.is_killed then return nil end
-  local kind <const> = kind_of(request)
+  local kind <const> = M.kind_of(request)
   run.counts[kind] = run.counts[kind] + 1
   local fault <const> = run.counts[kind] == run[kind] and run.fault or ""
-  self:in_turn(function()
+  world:in_turn(function()
     if kind == "write" then run.planned = run.planned or world:index() end
     if run.has_writer and random.chance(kind == "write" and 70 or 20) then self:write_at_random() end
     if random.chance(15) then self:deliver_late() end
   end)
   local response = nil
   if fault:find "leader" then
-    local sent <const> = task.spawn(request.forward, request)
-    for _ = 1, random.int(0, 12) do task.yield() end
-    self:in_turn(world.fail_leader, world)
-    response = sent:join()
+    world:in_turn(function() response = world:forward_with_failure(request) end)
   elseif fault ~= "killed before" and fault ~= "killed, request late" then
     local sent <const> = task.spawn(request.forward, request)
-    if run.has_writer and random.chance(10) then self:in_turn(self.write_at_random, self) end
+    if run.has_writer and random.chance(10) then world:in_turn(self.write_at_random, self) end
     response = sent:join()
   end
   if fault:find "late" then table.insert(self.late, { request = request, run = run }) end
@@ -294,7 +323,7 @@ function Trial:run(run)
   local world <const> = self.world
   world.current, run.counts, run.first = self, { read = 0, write = 0 }, world:index()
   table.insert(self.runs, run)
-  local start <const> = world.is_real and start_kvctl or start_in_process
+  local start <const> = world.is_real and start_kvctl or M.start_in_process
   local kill <const>, wait <const> = start(world, world.gateway.addresses, self:call(self.command, run.overwrites))
   run.kill = kill
   run.failure = wait()
@@ -318,7 +347,7 @@ function Trial:check()
     after = news.index
   end
   checks.history(self, events, present.entries)
-  checks.flags(json.decode(world:consul("GET", "/v1/kv/" .. self.prefix .. "?recurse").body))
+  checks.flags(json.decode(world:request("GET", "/v1/kv/" .. self.prefix .. "?recurse").body))
 end
 
 -- ---- the beginning of a trial ----
@@ -336,7 +365,7 @@ local function make_mistake(self, case)
   local world <const> = self.world
   self.undone = { first = world:index() + 1, is_move = case.undoes == "move" }
   if self.undone.is_move then
-    local _, wait <const> = start_in_process(world, world.addresses, self:call("move", true))
+    local _, wait <const> = M.start_in_process(world, world.addresses, self:call("move", true))
     assert(not wait())
   else
     local deletions <const> = {}
