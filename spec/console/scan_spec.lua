@@ -86,13 +86,6 @@ describe("a listing of all keys", function()
       { next_page(), next_page(), next_page() })
   end)
 
-  it("fails at a node that omits the remaining time, because the keys would seem permanent", function()
-    local pages <const> = { { entries = {}, next = "k1", index = 5 }, { entries = { { lease = 3 } }, next = "" } }
-    local listing <const>, why = scan.all({ needs_expiry = true }, function() return table.remove(pages, 1) end)
-    assert.is_nil(listing)
-    assert.matches("^unsupported: .*%-%-no%-snapshot", why.message)
-  end)
-
   it("fails if the history no longer has its first moment", function()
     local w <close> = console.world { watch_history_bytes = 65536 }
     local http <close> = client.connect(url_of(w), PATIENT)

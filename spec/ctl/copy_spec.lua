@@ -90,16 +90,24 @@ describe("kv.copy and kv.move", function()
 end)
 
 describe("kv.copy and kv.move #long", function()
-  it("write nothing if a target has another value, and leave one alone that has the value", function()
+  it("write nothing if a target has another value, and only a copy leaves one alone that has the value", function()
     for _, name in ipairs { "kv.copy", "kv.move" } do
       local w <close> = world()
       local index <const> = w:run("kv.mput", { a1 = "1", a2 = "2", a3 = "3", b2 = "2", b3 = "x", b4 = "4" }).index
       w:assert_fails('a target already has another value: "b3"; to', name, "a", "b", PREFIX)
       local result <const> = w:run(name, "a", "b", OVERWRITE)
-      assert.same({ 1, 1 }, { result.added, result.changed })
+      assert.same({ 1, name == "kv.copy" and 1 or 2 }, { result.added, result.changed })
       assert.same({ b1 = "1", b2 = "2", b3 = "3", b4 = "4" }, w:run("kv.mget", { "b1", "b2", "b3", "b4" }))
-      assert.equal(index, w.node:http():get("b2").modified)
+      assert.equal(name == "kv.copy", index == w.node:http():get("b2").modified)
     end
+  end)
+
+  it("name all keys that are in the way in the console", function()
+    local w <close> = world()
+    fill(w, 30)
+    w:run("kv.copy", "a/", "b/", PREFIX)
+    fill(w, 30, "new")
+    w:assert_fails('"b/029", "b/030"; to replace', "kv.copy", "a/", "b/", PREFIX)
   end)
 
   it("refuse overlapping, empty and missing names, and a key that would be too long", function()
@@ -199,6 +207,18 @@ describe("kv.copy and kv.move #long", function()
       end)
       assert.matches('has changed a key meanwhile: "b"', tostring(select(2, pcall(w.run, w, "kv.copy", "a", "b"))))
     end
+  end)
+
+  it("do not say that nothing was written if a lost response leaves that open", function()
+    local w <close> = world()
+    w:put_flagged("a", "1", 7)
+    w:intercept(function(path, send)
+      if path ~= "/v1/txn" then return send() end
+      send()
+      w:run("kv.put", "b", "other")
+      return send(), true
+    end)
+    assert.matches("1 of 1 keys may not be done", tostring(select(2, pcall(w.run, w, "kv.move", "a", "b"))))
   end)
 
   it("write 64 keys at one index, or 42 with flags", function()
@@ -382,6 +402,9 @@ describe("kv.move #long", function()
     fill(w, 200, ("v"):rep(1000))
     for _, keys in ipairs { 200, 0 } do assert.equal(keys, w:run("kv.move", "a/", "b/", PREFIX).keys) end
     w:assert_fails("no key begins with", "kv.move", "a/typo/", "b/", PREFIX)
+    w:run("kv.put", "a/other", "1")
+    w:run("kv.move", "a/", "c/", PREFIX)
+    w:assert_fails("no key begins with", "kv.move", "a/", "b/", PREFIX)
   end)
 
   it("does not leave a permanent value only in a target that expires", function()

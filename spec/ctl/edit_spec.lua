@@ -6,7 +6,28 @@ local http = require "spec.support.http"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local relay = require "spec.support.relay"
+local transfer_world = require "spec.support.transfer_world"
 local uv = require "luv"
+
+describe("kv.edit", function()
+  it("advises to make an editor wait only if it returns at once", function()
+    local w <close>, step_ns, now_ns = transfer_world.open(), 0, 0
+    local clock <const> = stub(uv, "hrtime", function()
+      now_ns = now_ns + step_ns
+      return now_ns
+    end)
+    assert(uv.os_setenv("VISUAL", "true"))
+    finally(function()
+      clock:revert()
+      uv.os_unsetenv "VISUAL"
+    end)
+    assert.is_false(w:run("kv.edit", "a"))
+    step_ns = 3e9
+    assert.is_false(w:run("kv.edit", "a"))
+    assert.equal(1, #w.warnings)
+    assert.matches("make the editor wait", w.warnings[1])
+  end)
+end)
 
 describe("kvctl edit #long", function()
   local node, c, dir

@@ -121,7 +121,18 @@ describe("kvctl", function()
       end
       assert.equal(step.command .. "\n" .. step.output, step.command .. "\n" .. output:gsub("\n$", ""))
     end
-    assert.equal(5, node:stats().keys)
+    assert.equal(9, node:stats().keys)
+  end)
+
+  it("finishes a job of several batches although its report cannot be printed #long", function()
+    local node <close>, address <const> = start_node()
+    local script <const> = 'seq 20000 | sed "s/.*/k&=1/" | "$0" import - --prefix a/ --timeout 1m && '
+      .. '"$0" copy --prefix a/ b/ --timeout 1m >/dev/full'
+    local result <const> = process.run {
+      args = { "sh", "-c", script, KVCTL }, env = { KVSERVER_ENDPOINTS = address }, timeout_ms = TIMEOUT_MS,
+    }
+    assert.matches("the command is done, but", result.stderr)
+    assert.same({ 1, 40000 }, { result.code, node:stats().keys })
   end)
 
   it("exits with 2 for a wrong command line, and with 3 if no node responds", function()

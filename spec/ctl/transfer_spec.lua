@@ -382,6 +382,24 @@ describe("pruning", function()
     assert.same({ outside = "1", ["p/a"] = "1" }, w:keys())
   end)
 
+  it("finds a key outside the prefix behind a whole page of the lease's keys #long", function()
+    local w <close> = world()
+    local lease <const>, guests <const> = w:run("kv.put", "p/owner", "1", { ttl = "1h" }).lease, {}
+    for i = 1, 10001 do guests[i] = { key = i <= 10000 and "p/" .. i or "z", value = "", lease = lease } end
+    w:run("kv.mput", guests)
+    w:assert_refused("a=1\n", 'outside the prefix: "z"', PRUNE)
+  end)
+
+  it("reports no removal by another client as its own if it writes nothing", function()
+    local w <close> = world()
+    w:import("a=1\nold=1\n", PRUNE)
+    w:before_write(function()
+      w:run("kv.delete", "p/old")
+      w:run("kv.put", "p/a", "other")
+    end)
+    assert.matches("nothing was written", tostring(select(2, pcall(w.import, w, "a=2\n", PRUNE))))
+  end)
+
   it("shows the old and new values with diff", function()
     local w <close> = world()
     w:import("a=1\nold=2\nsame=3\n", PRUNE)

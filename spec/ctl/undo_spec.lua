@@ -72,6 +72,7 @@ describe("kv.undo #long", function()
       [{ "a b", "b new" }] = { a = "later", new = "A", c = "C" },
       [{ "a c" }] = { a = "later", b = "B", c = "A" },
       [{ "a new", "new c" }] = { a = "later", b = "B", c = "A" },
+      [{ "a z", "z y", "y x", "x new" }] = { a = "later", c = "C", new = "A" },
       [{ "b new", "a b" }] = { a = "later", b = "A", c = "C", new = "B" },
     } do
       local w <close> = world()
@@ -215,6 +216,59 @@ describe("kv.undo #long", function()
       assert.same({ a = "replaced", z = "moved" }, w:keys())
       assert.equal(tostring(flags), w:flags "a")
     end
+  end)
+
+  it("overwrites the target of a move only after its overwritten source is back", function()
+    for moves, after in pairs {
+      [{ "b c", "a b" }] = { a = "A", b = "new", c = "B" },
+      [{ "b t", "a b", "t a" }] = { a = "B", b = "new", c = "C" },
+    } do
+      local w <close> = world()
+      local before <const> = { a = "A", b = "B", c = "C" }
+      local function make_moves()
+        local first <const> = w:run("kv.mput", before).index + 1
+        for _, move in ipairs(moves) do w:run("kv.move", move:sub(1, 1), move:sub(3), { overwrite = true }) end
+        return first .. ".." .. w:last_index()
+      end
+      plan.ATOMIC_STEPS_MAX = 0
+      w:run("kv.undo", make_moves())
+      assert.same(before, w:keys())
+      local range <const> = make_moves()
+      w:before_write(function() w:run("kv.put", "b", "new") end)
+      assert.is_false((pcall(w.run, w, "kv.undo", range)))
+      assert.same(after, w:keys())
+    end
+  end)
+
+  it("deletes the target of a move only while its source still has the value, for good", function()
+    local w <close> = world()
+    local first <const> = w:run("kv.put", "a", "1").index
+    w:run("kv.move", "a", "b")
+    w:assert_fails("only copy", "kv.undo", first .. ".." .. first + 1, { prefix = "b" })
+    w:run("kv.put", "a", "1", { ttl = "1h" })
+    w:assert_fails("only copy", "kv.undo", first + 1, { prefix = "b" })
+    assert.same({ "a", "b" }, w:run("kv.undo", first + 1, PARTIAL).kept)
+    w:run("kv.put", "a", "1")
+    w:before_write(function() w:run("kv.put", "a", "new") end)
+    assert.matches('meanwhile: "a"', tostring(select(2, pcall(w.run, w, "kv.undo", first + 1))))
+    assert.same({ a = "new", b = "1" }, w:keys())
+  end)
+
+  it("loses nothing if the move is repeated between its stages", function()
+    local w <close> = world()
+    w:run("kv.put", "a", "1")
+    w:run("kv.move", "a", "b")
+    local index <const>, is_repeated = w:last_index(), false
+    plan.ATOMIC_STEPS_MAX = 0
+    w:intercept(function(_, send, body)
+      if not is_repeated and body and body:find '"delete":"b"' then
+        is_repeated = true
+        w:run("kv.move", "a", "b")
+      end
+      return send()
+    end)
+    assert.is_false((pcall(w.run, w, "kv.undo", index)))
+    assert.same({ b = "1" }, w:keys())
   end)
 
   it("undoes thousands of keys, each with its own flags", function()

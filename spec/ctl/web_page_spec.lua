@@ -68,6 +68,19 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
   end)
 end)
 
+describe("kvctl get --prefix at a node without `whole`", function()
+  it("reads pages instead", function()
+    local fake <close> = fake_server.start(function(connection, input)
+      local head, body = "200 OK", '{"ok":true,"leader_id":"n1","entries":[{"key":"a","value":"1"}],"next":""}'
+      if input:match(".*%u (/%S*) HTTP/1.1"):find "whole=" then
+        head, body = "400 Bad Request", '{"ok":false,"err_code":"bad_request","err_msg":"whole: unknown parameter"}'
+      end
+      connection:write(("HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s"):format(head, #body, body))
+    end)
+    assert.equal("a = 1\n", kvctl.run({ endpoints = "127.0.0.1:" .. fake.port }, "get", "--prefix", "a").stdout)
+  end)
+end)
+
 describe("kvctl behind a proxy that sends a plain 404 for the paths of listings", function()
   it("does not take it for a prefix without keys", function()
     local fake <close> = fake_server.start(function(connection, input)

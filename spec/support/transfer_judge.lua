@@ -151,6 +151,9 @@ function Judge:ended(failure)
     expect(failure or self.done[step], step.puts or step.deletes, "the command has succeeded without this key")
     for _, key in ipairs(keys_of(step)) do has_conflict = has_conflict or self.touched[key] end
   end
+  for _, event in ipairs(self.job.undone or {}) do -- a source that already has its value again is a condition, too
+    for _, key in ipairs(event.keys) do has_conflict = has_conflict or self.touched[key] end
+  end
   if failure then return assert(has_conflict and failure:find "^condition_failed", "unexpected failure") end
   if next(self.touched) then return end
   local expected <const> = model.state_after(self.start, self.job)

@@ -95,12 +95,13 @@ end
 
 -- Returns whether a move without sources can be the repetition of one that is done.
 local function is_repeated(state, log, command)
+  local last = nil
   for _, event in ipairs(log) do
-    if command.prefix then
-      if keys_below(event.after, command.from)[1] and keys_below(state, command.to)[1] then return true end
-    elseif event.index == (state[command.to] or MISSING).index then
-      return event.before[command.from] and not event.after[command.from]
-    end
+    if next(sources_of(event.before, command)) then last = event end
+  end
+  for key, source_key in pairs(last and sources_of(last.before, command) or {}) do
+    local target <const> = state[key]
+    if target and (target.index >= last.index or target.value == last.before[source_key].value) then return true end
   end
   return false
 end
@@ -112,9 +113,7 @@ local function move(state, log, command)
     local source <const>, target <const> = state[source_key], state[key] or MISSING
     if would_lose(target, source) and not command.overwrite then return { refusal = "target" } end
     if source.role == "owner" and target.lease == source.lease then return { refusal = "guest" } end
-    local step <const> = { deletes = source_key, reads = key, is_move = true }
-    if not needs_no_write(target, source) then step.puts, step.entry = key, source end
-    steps[#steps + 1] = step
+    steps[#steps + 1] = { deletes = source_key, puts = key, entry = source, is_move = true }
   end
   return { steps = steps }
 end
@@ -124,13 +123,14 @@ end
 -- Replays the undone entries. A value that an entry deletes is lost unless `comes_back` accepts its key, and the key
 -- has not got it from an entry that lost a value. Returns the keys that such entries have written: "carrier" if the key
 -- has got a lost value, and otherwise "written".
-local function written_with_losses(undone, comes_back)
+local function written_with_losses(undone, comes_back, holds)
   local marks <const> = {}
   for _, event in ipairs(undone) do
     local lost <const> = {}
     for _, key in ipairs(event.keys) do
       if not event.after[key] then
-        if marks[key] or not comes_back(key) then lost[event.before[key].value] = true end
+        local value <const> = event.before[key].value
+        if (marks[key] or not comes_back(key)) and not holds(key, value) then lost[value] = true end
         marks[key] = nil
       end
     end
@@ -166,12 +166,16 @@ local function undo(state, log, command)
   end
 
   local function comes_back(key)
-    return restored[key] or (state[key] or MISSING).value == (earlier[key] or MISSING).value
+    local old <const>, present <const> = earlier[key] or MISSING, state[key] or MISSING
+    return restored[key] or changed[key] and present.value == old.value and (old.lease or not present.lease)
   end
+  local left_alone <const> = {}
+  for key, entry in pairs(state) do left_alone[key] = not restored[key] and not entry.lease and entry.value end
+  local function holds(key, value) return left_alone[key] == value end
   local guards_copy = false
   repeat
     local is_stable = true
-    for key, mark in pairs(written_with_losses(undone, comes_back)) do
+    for key, mark in pairs(written_with_losses(undone, comes_back, holds)) do
       local loses_value <const> = restored[key] and state[key].value ~= (earlier[key] or MISSING).value
       if loses_value and (mark == "carrier" or not earlier[key]) then
         restored[key], kept[key], is_stable, guards_copy = nil, true, false, true

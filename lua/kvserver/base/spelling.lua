@@ -42,6 +42,13 @@ function M.has_prefix(key, prefix)
   return M.bytes(key):sub(1, #start) == start
 end
 
+--- Returns whether a prefix ends with a letter or a digit. Any character beyond ASCII counts as a letter.
+-- @tparam string bytes the prefix itself, and not its spelling
+-- @treturn boolean
+function M.ends_inside_name(bytes)
+  return bytes:find "[%w\x80-\xff]$" ~= nil and types.utf8_valid(bytes)
+end
+
 --- Returns a key for an argument, a variable or a line that a shell reads. A shell drops a NUL, or cuts the key there,
 -- and either would name another key. So the byte 0xff, which no text key has, takes its place.
 -- @tparam string key

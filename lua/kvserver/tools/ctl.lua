@@ -136,7 +136,7 @@ function Shell:write(text)
   self.broken_pipe = self.broken_pipe or uv.new_signal():start("sigpipe", function() end)
   local ok, why, code = io.stdout:write(text)
   if ok then ok, why, code = io.stdout:flush() end
-  if not ok and code ~= EPIPE then error("the command is done, but its result cannot be printed: " .. why, 0) end
+  if not ok and code ~= EPIPE then self.print_failure = self.print_failure or why end
 end
 
 function Shell:print(text)
@@ -300,6 +300,10 @@ function M.execute(call)
   shell.functions = commands.of(node, shell)
   local ok <const>, code, kind = pcall(verb.run, shell, call)
   for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
+  if ok and shell.print_failure then
+    return EXIT.FAILED, ("%s: the command is done, but its result cannot be printed: %s"):format(verb.name,
+      shell.print_failure)
+  end
   if ok then return errors.is_outage(kind) and EXIT.NO_ANSWER or code or EXIT.DONE end
 
   local why = mistake.text_of(code) or tostring(code)

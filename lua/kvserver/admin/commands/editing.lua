@@ -47,6 +47,7 @@ local function printing(command, summary_of)
     local is_dry <const> = call.options.dry_run
     local counts <const> = command(shell.node, call.values, call.options, function(changes, diff)
       shell:write(diff and report.diff_lines(report.add_records({}, changes, diff)) or report.lines(changes, is_dry))
+      return "printed"
     end)
     shell:print(summary_of(counts, is_dry))
   end

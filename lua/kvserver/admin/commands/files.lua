@@ -30,7 +30,6 @@ end
 
 -- Prints the keys in the result of an import.
 local function print_changes(shell, result, is_dry)
-  if result.diff then return shell:write(report.diff_lines(result.diff)) end
   for _, word in ipairs { "added", "changed", "removed" } do
     local keys <const> = result[word] or {}
     for first = 1, #keys, PRINTED_KEYS do
@@ -149,9 +148,10 @@ return {
       end,
       -- Imports a file, and prints the keys that differ, and a summary.
       run = function(shell, call)
-        local result <const> = shell:call("import", call.values[1], call.options)
-        if shell.format then return shell:show(result) end
-        print_changes(shell, result, call.options.dry_run)
+        if shell.format then return shell:show(shell:call("import", call.values[1], call.options)) end
+        local result <const> = require("kvserver.admin.transfer.import").run(shell.node, call.values[1], call.options,
+          function(changes, values) shell:write(report.diff_lines(report.add_records({}, changes, values))) end)
+        if not call.options.diff then print_changes(shell, result, call.options.dry_run) end
         local kept <const> = call.options.keep_existing and result.keys - #result.added or 0
         shell:print(("%s %s (%s)%s"):format(call.options.dry_run and "would import" or "imported",
           report.keys(result.keys - kept), result.format, kept > 0 and ("; %d already existed"):format(kept) or ""))

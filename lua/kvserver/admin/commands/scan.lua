@@ -20,19 +20,10 @@ local PAGE_KEYS <const> = 10000
 local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (ls --no-snapshot; kv.scan: snapshot = false)"
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
   .. "keys cannot be listed at one log index; try again, raise --watch-history-bytes, or " .. WITHOUT_SNAPSHOT
-local NO_REMAINING <const> = "unsupported: this node cannot give the remaining time of keys in a long list of one "
-  .. "state; upgrade it, or " .. WITHOUT_SNAPSHOT
 
 -- Returns the option that continues a listing.
 local function cursor_of(options)
   return options.reverse and "before" or "after"
-end
-
-local function lacks_remaining_time(page)
-  for _, entry in ipairs(page.entries) do
-    if entry.lease then return not entry.expires_in_ms end
-  end
-  return false
 end
 
 --- Returns a function that reads the next page of a listing.
@@ -51,7 +42,6 @@ function M.pager(options, read_page)
     local page <const>, why = common.checked(read_page(request))
     if not options.at and errors.kind_of(why) == "compacted" then return nil, errors.failure("compacted", TOO_SHORT) end
     if not page then return nil, why end
-    if request.remaining and lacks_remaining_time(page) then return nil, errors.failure("unsupported", NO_REMAINING) end
     request[cursor_of(options)], wanted = page.next, page.next == "" and 0 or wanted - #page.entries
     if not request.at and options.snapshot ~= false then
       request.at, request.remaining = page.index, options.needs_expiry

@@ -93,14 +93,12 @@ local function add_move(work, key, source, target_key, target, options)
   if loss and not options.overwrite then return work:keep(target_key, loss) end
   -- The target would remain a guest of the lease, so the node refuses to delete the source.
   if source.lease_role == "owner" and target.lease == source.lease then return work:keep(target_key, OWN_GUEST) end
-  -- A target with the same value is left alone, unless the lease or the flags of the source would be lost with it, or
-  -- the value would expire with the target.
-  local write <const> = { key = target_key, modified = target.modified }
-  if target.value ~= source.value or source.lease or target.lease or source.flags ~= target.flags then
-    write.value, write.flags, write.lease = source.value, source.flags, source.lease
-  end
-  -- The deletion comes first. It would end the key's own lease, but the target takes its place in that lease.
-  work:step { { key = key, modified = source.modified, deletes = true }, write }
+  -- The deletion comes first. It would end the key's own lease, but the target takes its place in that lease. A target
+  -- with the same value is written, too, so that a concurrent undo notices that it has become the only copy.
+  work:step {
+    { key = key, modified = source.modified, deletes = true },
+    { key = target_key, modified = target.modified, value = source.value, flags = source.flags, lease = source.lease },
+  }
 end
 
 -- ---- the command ----
@@ -110,13 +108,8 @@ local function bytes_of(name, text)
   return bytes or error(("%s: %s"):format(name, why), 0)
 end
 
--- Returns whether a prefix ends with a letter or a digit. Any character beyond ASCII counts as a letter.
-local function ends_inside_name(bytes)
-  return bytes:find "[%w\x80-\xff]$" ~= nil and types.utf8_valid(bytes)
-end
-
 local function lacks_slash(bytes, other)
-  return other:sub(-1) == "/" and ends_inside_name(bytes)
+  return other:sub(-1) == "/" and spelling.ends_inside_name(bytes)
 end
 
 --- Checks the two names and the options of a copy or a move.
@@ -151,7 +144,7 @@ end
 local function folder_checker()
   local in_folder, other = nil, nil
   return function(prefix, name)
-    if name == "" or not ends_inside_name(prefix) then return end
+    if name == "" or not spelling.ends_inside_name(prefix) then return end
     if name:find "^/" then in_folder = in_folder or prefix .. name else other = other or prefix .. name end
     if not (in_folder and other) then return end
     error(("a prefix ends inside a name, so the command would take both %s and %s; end the prefixes with /"):format(
@@ -159,34 +152,31 @@ local function folder_checker()
   end
 end
 
--- Returns whether the node's history shows that the entry which has written a target has also deleted its source.
-local function was_moved(node, key, modified)
-  local news <const> = node:http():changes { key = key, after = modified - 1, wait_ms = 0 }
-  local event <const> = news and news.ok and news.events[1]
-  return event and event.index == modified and event.changes[1].op == "delete"
-end
-
--- Returns whether the node's history shows a change below a prefix up to an index. If it is empty now, its keys were
--- removed.
-local function had_keys(node, prefix, last)
-  local after = 0
+-- Returns whether the last change of the sources in the node's history can be the last batch of this move: it has
+-- deleted a key whose target has the same value, or was written at that time or later.
+local function was_moved(node, from, to, is_prefix, last)
+  local after, event = 0, nil
   while after < last do
-    local news <const> = common.read_kept(node:http(), { prefix = prefix }, after, last)
-    if news.events[1] then return true end
-    after = news.index
+    local news <const> = common.read_kept(node:http(), { [is_prefix and "prefix" or "key"] = from }, after, last)
+    after, event = news.index, news.events[#news.events] or event
   end
-  return false
+  local keys <const>, old_values <const>, is_moved = {}, {}, false
+  for i, change in ipairs(event and event.changes or {}) do
+    keys[i] = spelling.of(spelling.bytes(to) .. spelling.bytes(change.key):sub(#spelling.bytes(from) + 1))
+    old_values[keys[i]] = change.previous and change.previous.value
+  end
+  entries.lookup(node, keys, function(key, value, modified)
+    is_moved = is_moved or modified >= event.index or value == old_values[key]
+  end)
+  return is_moved
 end
 
 -- After a move whose last response was lost, only the targets are left. Its repetition must not fail.
-local function check_no_source(node, name, from, is_prefix, index, targets)
+local function check_no_source(node, name, from, to, is_prefix, index)
   local quoted <const> = spelling.quote(from)
   local text <const> = is_prefix and "no key begins with " .. quoted or ("the key %s does not exist"):format(quoted)
-  local key <const>, _, modified <const> = entries.each(targets)()
-  if name == "move" and key then
-    local is_repeated
-    if is_prefix then is_repeated = had_keys(node, from, index) else is_repeated = was_moved(node, from, modified) end
-    if is_repeated then return arguments.warn(text .. ", so nothing is left to move") end
+  if name == "move" and was_moved(node, from, to, is_prefix, index) then
+    return arguments.warn(text .. ", so nothing is left to move")
   end
   local is_folder <const> = not is_prefix and from:sub(-1) == "/"
   errors.raise("not_found", text .. (is_folder and "; for a prefix, pass --prefix (in Lua: prefix = true)" or ""))
@@ -209,7 +199,7 @@ function M.run(node, name, from, to, options, on_changes)
   local targets <close> = spool.open()
   local index <const> = entries.download(node, options.prefix and { prefix = from } or { keys = { from } }, sources)
   entries.download(node, options.prefix and { prefix = to } or { keys = { to } }, targets)
-  if not entries.each(sources)() then check_no_source(node, name, from, options.prefix, index, targets) end
+  if not entries.each(sources)() then check_no_source(node, name, from, to, options.prefix, index) end
   local add <const>, check_folder <const>, count = name == "move" and add_move or add_copy, folder_checker(), 0
   for rest, source, target in pairs_of(names_of(sources, from_bytes), names_of(targets, to_bytes)) do
     local key <const>, target_key <const> = spelling.of(from_bytes .. rest), spelling.of(to_bytes .. rest)

@@ -25,6 +25,7 @@ local M = {}
 local TTL_MS_MIN <const> = 500 -- as in the HTTP API
 local KEY_BYTES_MAX <const> = 1 << 16 -- of all keys of a request together
 local PAGE_KEYS <const> = 10000
+local MISSING <const> = { modified = 0, hash = 0 }
 
 --- Downloads entries. Raises a failure of the kind "unsupported" if the node is too old.
 -- @param node the connection of a console (see kvserver.tools.session.node)
@@ -87,6 +88,19 @@ function M.lookup(node, keys, visit)
       some, bytes = {}, 0
     end
   end
+end
+
+--- Reads single keys, but keeps only a hash of each value.
+-- @param node the connection of a console
+-- @tparam {string,...} keys
+-- @treturn table each of the keys -> `modified` and `hash` (both 0 if it is missing), `flags`, `lease`, `session`
+function M.summaries(node, keys)
+  local found <const> = {}
+  M.lookup(node, keys, function(key, value, modified, details)
+    found[key] = { modified = modified, hash = types.hash(value), flags = details.flags, lease = details.lease,
+      session = details.session }
+  end)
+  return setmetatable(found, { __index = function() return MISSING end })
 end
 
 --- Returns the TTL for a copy of a key: the time that its lease has left; for a past state, the whole TTL of this

@@ -94,29 +94,6 @@ local function write_keys(each_entry, out, options)
   return done.count
 end
 
-local function export_cluster(connection, path, options)
-  local node <close> = endpoints.of_one_cluster(connection)
-  local room <const> = space.new(node)
-  local out <close> = spool.destination(path)
-  local file <close> = spool.open()
-  room:guard(out)
-  room:guard(file)
-  local index <const> = entries.download(node, { prefix = options.prefix or "", at = options.at }, file)
-  local count <const> = write_keys(function(on_block) return entries.each(file, on_block) end, out, options)
-  out:publish(room)
-  return count, index
-end
-
-local function export_saved(path, options)
-  local room <const> = space.new()
-  local out <close> = spool.destination(path)
-  local state <close> = saved_state.open(options.from, options.at)
-  room:guard(out)
-  local count <const> = write_keys(function() return state:entries(options.prefix or "") end, out, options)
-  out:publish(room)
-  return count, state.index
-end
-
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
 -- @param connection the connection of a console (see kvserver.tools.session.node)
 -- @tparam string path a file, or "-" for standard output
@@ -124,12 +101,18 @@ end
 -- @treturn table `keys`, `format`, `index`
 function M.run(connection, path, options)
   options = options or {}
-  local count, index
-  if options.from then
-    count, index = export_saved(path, options)
-  else
-    count, index = export_cluster(connection, path, options)
-  end
+  local prefix <const>, node <close> = options.prefix or "", not options.from and endpoints.of_one_cluster(connection)
+  local room <const> = space.new(node or nil)
+  local out <close> = spool.destination(path)
+  local state <close> = options.from and saved_state.open(options.from, options.at)
+  local file <close> = node and spool.open()
+  room:guard(out)
+  if file then room:guard(file) end
+  local index <const> = state and state.index or entries.download(node, { prefix = prefix, at = options.at }, file)
+  local count <const> = write_keys(function(on_block)
+    return state and state:entries(prefix) or entries.each(file, on_block)
+  end, out, options)
+  out:publish(room)
   return { keys = count, format = options.format or "jsonl", index = index }
 end
 

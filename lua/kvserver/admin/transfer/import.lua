@@ -15,9 +15,9 @@ local comparison = require "kvserver.admin.transfer.comparison"
 local errors = require "kvserver.errors"
 local formats = require "kvserver.admin.transfer.formats"
 local json = require "kvserver.json"
-local lane = require "kvserver.admin.transfer.lane"
 local plan = require "kvserver.admin.transfer.plan"
 local queue = require "kvserver.admin.transfer.queue"
+local sender = require "kvserver.admin.transfer.sender"
 local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
@@ -55,8 +55,8 @@ end
 -- `is_sorted` and `repeats_prefix` of the job.
 local function read_items(job, input, format, on_items)
   local add <const>, count <const>, finish <const> = transfer.collector(input, job.keys.records.core, {
-    prefix = job.prefix, ignores_ttl = input.ignores_ttl, block_bytes = spool.BLOCK_BYTES, block_items = lane.STEPS_MAX,
-    on_items = on_items, on_key = key_checker(job, input),
+    prefix = job.prefix, ignores_ttl = input.ignores_ttl, block_bytes = spool.BLOCK_BYTES,
+    block_items = sender.STEPS_MAX, on_items = on_items, on_key = key_checker(job, input),
     on_largest = function(part, bytes, line, key, value, flags, ttl_ms)
       local modified <const> = job.keeps and 0 or job.prunes and math.maxinteger or nil
       local put <const> = { key = key, modified = modified, value = value, flags = flags, ttl_ms = ttl_ms }
@@ -103,7 +103,7 @@ end
 
 -- Returns a key that is to be removed from a folder, if the prefix ends inside a name, as "app" does.
 local function key_in_other_folder(prefix, removed)
-  if not prefix:find "[%w\x80-\xff]$" then return nil end
+  if not spelling.ends_inside_name(prefix) then return nil end
   for _, key in ipairs(removed) do
     if spelling.bytes(key):find("/", #prefix + 1, true) then return key end
   end

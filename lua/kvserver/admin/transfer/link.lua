@@ -21,8 +21,7 @@ local M = {}
 local RETRY_MS <const> = 10000 -- default time for the attempts of a request
 local OK <const>, REDIRECT <const> = 200, 307
 local MESSAGE_BYTES_MAX <const> = 300
-local TOO_OLD <const> = "unsupported: the node is too old for this command, so nothing was written; upgrade the "
-  .. "cluster, or use the kvctl of its version"
+local TOO_OLD <const> = "unsupported: the node is too old for this command; upgrade the cluster, or use its kvctl"
 local KINDS <const> = {
   [307] = "not_leader", [408] = "request_timeout", [429] = "too_many_requests", [500] = "no_leader",
   [502] = "bad_response", [503] = "not_ready", [504] = "timeout",

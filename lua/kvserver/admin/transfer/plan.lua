@@ -4,7 +4,7 @@
 --     work:step { { key = "old", modified = 7, deletes = true }, { key = "new", modified = 0, value = "1" } }
 --     work:finish { on_changes = print }   --> { added = 1, changed = 0, removed = 1, kept = 0 }
 --
--- A STEP is a list of writes that take effect together. No two steps write the same key. The plan has these rules:
+-- A STEP is a list of writes that take effect together. No two steps give a key different values. The rules:
 --
 -- 1. `finish` returns only if the whole job is done. If a key is in the way, it writes nothing.
 -- 2. A job that fits into one transaction is one log entry.
@@ -15,7 +15,6 @@
 local arguments = require "kvserver.base.arguments"
 local entries = require "kvserver.admin.transfer.entries"
 local errors = require "kvserver.errors"
-local lane = require "kvserver.admin.transfer.lane"
 local link = require "kvserver.admin.transfer.link"
 local progress = require "kvserver.base.progress"
 local queue = require "kvserver.admin.transfer.queue"
@@ -30,9 +29,7 @@ local M = {}
 M.ATOMIC_STEPS_MAX = 128
 
 local ATOMIC_BYTES_MAX <const> = 16 << 20 -- limits the memory; by default, a node accepts only half of this
-local STAGES <const> = { "first", "writes", "overwrites", "deletions" }
-local STEP_OPERATIONS_MAX <const> = 3 -- in Consul's API, a move checks its source, deletes it, and sets its target
-local NAMED_KEYS_MAX <const> = 20 -- in a message
+local NAMED_KEYS_MAX <const>, NAMED_AGAIN_MAX <const> = 10000, 20 -- in a message; the latter if all keys were printed
 local DIFF_KEYS <const> = 100 -- their old values are in memory together
 local FORBIDDEN <const>, TOO_LARGE <const> = 403, 413
 
@@ -47,6 +44,15 @@ local OUTSIDE <const> = {
 local Plan = {}
 Plan.__index = Plan
 
+-- A stage has its lanes in their order, and keeps its `blocks` while the job can be one transaction.
+local function new_stage()
+  return { sender.lane(true), sender.lane(false), blocks = {} }
+end
+
+local function is_small(self)
+  return self.count <= M.ATOMIC_STEPS_MAX and self.bytes <= ATOMIC_BYTES_MAX
+end
+
 --- Begins an empty plan. Raises an error if the token is not valid.
 -- @param node the connection of a console (see kvserver.tools.session.node)
 -- @tparam string name the command, for messages
@@ -57,10 +63,8 @@ function M.open(node, name)
   self.largest, self.reasons = {}, {}
   self.may_write, self.may_read, self.readable = rights.of(node)
   self.to, self.line, self.kept = link.open(node), progress.open(), queue.new()
-  self.lanes, self.small = {}, {} -- `small` has the blocks of each stage, while the job can be one transaction
-  for _, stage in ipairs(STAGES) do
-    self.lanes[stage], self.small[stage] = { consul = lane.new(true), native = lane.new(false) }, {}
-  end
+  self.first, self.writes, self.deletions = new_stage(), new_stage(), new_stage()
+  self.stages = { self.first, self.writes, self.deletions }
   return self
 end
 
@@ -68,37 +72,42 @@ function Plan:__close()
   local _ <close> = self.to
   local _ <close> = self.line
   local _ <close> = self.kept
-  for _, lanes in pairs(self.lanes) do
-    local _ <close> = lanes.consul
-    local _ <close> = lanes.native
+  for _, stage in ipairs(self.stages) do
+    local _ <close> = stage[1]
+    local _ <close> = stage[2]
   end
 end
 
 -- ---- collecting ----
 
 --- Adds encoded steps, whose rights the caller has checked.
--- @tparam string stage "first", "writes", "overwrites" or "deletions"
+-- @tparam string stage "first", "writes" or "deletions"
 -- @tparam string block see src/script/bindings/transfer/step.h
 -- @tparam integer count the number of its steps
 -- @tparam ?integer operations if the steps set flags: how many operations of Consul's API they need at most
 function Plan:add(stage, block, count, operations)
-  self.lanes[stage][operations and "consul" or "native"]:add(block, count, operations or count)
+  self[stage][operations and 1 or 2]:add(block, count, operations or count)
   self.count, self.bytes, self.has_flags = self.count + count, self.bytes + #block, self.has_flags or operations ~= nil
-  if self.count > M.ATOMIC_STEPS_MAX or self.bytes > ATOMIC_BYTES_MAX then self.small = nil end
-  if self.small then table.insert(self.small[stage], block) end
+  if is_small(self) then table.insert(self[stage].blocks, block) end
+end
+
+--- Begins a new stage for the further writes.
+function Plan:fence()
+  self.writes = new_stage()
+  table.insert(self.stages, #self.stages, self.writes)
 end
 
 --- Notes a candidate for the check of the node's limits.
 -- @tparam string part "key", "value" or "step"
 -- @tparam integer bytes the size of this part
 -- @tparam table put the write with the key and the value
--- @tparam ?table before the write that precedes it in its step
+-- @tparam ?table writes its whole step, if that has more writes
 -- @tparam[opt] string place the beginning of the message if the node refuses it
-function Plan:note_size(part, bytes, put, before, place)
+function Plan:note_size(part, bytes, put, writes, place)
   local known <const> = self.largest[part]
   if known and bytes <= known.bytes then return end
   if part == "key" then put = { key = put.key, value = "" } end
-  self.largest[part] = { bytes = bytes, put = put, before = before, place = place or "" }
+  self.largest[part] = { bytes = bytes, put = put, writes = writes or { put }, place = place or "" }
 end
 
 --- Raises an error if the token may not write a key.
@@ -116,27 +125,29 @@ function Plan:check_right(key, lease)
   end
 end
 
---- Adds a step. Raises an error if the token may not do it.
+--- Adds a step. One that ends with a deletion goes into the last stage. Raises an error if the token may not do it.
 -- @tparam {table,...} writes in their order. Each has the spelling `key`, and the version `modified` that this key must
 --   have (0: missing). With `deletes`, it deletes the key. With `value`, it sets the key, with one of `lease`, `ttl_ms`
---   and `flags`; only the last write can do that. Otherwise it is only a condition
--- @tparam[opt] string stage the default is "writes", or "deletions" for a step that sets no key
-function Plan:step(writes, stage)
-  local last <const> = writes[#writes]
+--   and `flags`. Otherwise it is only a condition
+function Plan:step(writes)
+  local block <const>, flagged, binary, put = transfer.step(writes), nil, nil, nil
   for _, write in ipairs(writes) do
     if write.value or write.deletes then self:check_right(write.key, write.lease) end
+    if write.value then
+      local key <const> = spelling.bytes(write.key)
+      self:note_size("key", #key, write)
+      self:note_size("value", #write.value, write)
+      flagged, binary, put = write.flags and write or flagged, key ~= write.key and write or binary, write
+    end
   end
-  local block <const> = transfer.step(writes)
-  if last.deletes then return self:add("deletions", block, 1) end
-  local key <const> = spelling.bytes(last.key)
-  if last.flags and key ~= last.key then
-    error(spelling.quote(last.key) .. ": a binary key cannot have Consul's flags", 0)
+  if flagged and binary then error(spelling.quote(binary.key) .. ": a binary key cannot have Consul's flags", 0) end
+  if put then self:note_size("step", #block, flagged or put, writes) end
+  local operations <const> = flagged and #writes + (writes[1].deletes and 1 or 0) -- a move also checks its source
+  if operations and operations > sender.CONSUL_OPERATIONS_MAX then
+    error(("%d keys must be written at once, which is too many with Consul's flags; use export --at and import")
+      :format(#writes), 0)
   end
-  if not last.value then return self:add("writes", block, 1) end
-  self:note_size("key", #key, last)
-  self:note_size("value", #last.value, last)
-  self:note_size("step", #block, last, writes[#writes - 1])
-  self:add(stage or "writes", block, 1, last.flags and STEP_OPERATIONS_MAX)
+  self:add(writes[#writes].deletes and "deletions" or "writes", block, 1, operations)
 end
 
 --- Notes a key that the command leaves alone.
@@ -167,17 +178,18 @@ end
 
 -- ---- checking ----
 
-local function refuse(self, outcome)
+local function refuse(self, outcome, named_max)
   local parts <const> = {}
   for i, keys in ipairs(self.reasons) do
-    local more <const> = keys.count > #keys and (" and %d more"):format(keys.count - #keys) or ""
-    parts[i] = ("%s: %s%s; %s"):format(keys.reason[1], table.concat(keys, ", "), more, keys.reason[2])
+    local named <const> = math.min(#keys, named_max)
+    local more <const> = keys.count > named and (" and %d more"):format(keys.count - named) or ""
+    parts[i] = ("%s: %s%s; %s"):format(keys.reason[1], table.concat(keys, ", ", 1, named), more, keys.reason[2])
   end
   errors.raise("condition_failed", ("%s, because %s"):format(outcome, table.concat(parts, ". Also, ")))
 end
 
 local function body_of(writes, is_for_consul)
-  if #writes[#writes].value > transfer.LARGE_BYTES then collectgarbage() end
+  if #(writes[#writes].value or "") > transfer.LARGE_BYTES then collectgarbage() end
   return (select(2, transfer.request(transfer.step(writes), is_for_consul)))
 end
 
@@ -196,16 +208,16 @@ local function check_limits(self)
   if not step then return end
   probe(self, key, 0)
   if value and value.put.value ~= step.put.value then probe(self, value, 0) end
-  probe(self, step, #body_of(step.before and { step.before, step.put } or { step.put }, step.put.flags))
+  probe(self, step, #body_of(step.writes, step.put.flags))
 end
 
 -- ---- writing ----
 
 -- Returns all steps as one block; nil if one transaction cannot express them.
 local function whole_job(self)
-  if not self.small or self.count == 0 then return nil end
+  if not is_small(self) or self.count == 0 then return nil end
   local blocks <const> = {}
-  for _, stage in ipairs(STAGES) do table.move(self.small[stage], 1, #self.small[stage], #blocks + 1, blocks) end
+  for _, stage in ipairs(self.stages) do table.move(stage.blocks, 1, #stage.blocks, #blocks + 1, blocks) end
   local block <const> = table.concat(blocks)
   for _, step in ipairs(self.has_flags and transfer.steps(block) or {}) do
     for _, write in ipairs(step) do
@@ -219,9 +231,8 @@ local function write_all(self, run)
   local block <const> = whole_job(self)
   if block and run:send_atomic(block, self.count, self.has_flags) then return end
   check_limits(self)
-  for _, stage in ipairs(STAGES) do
-    run:send_lane(self.lanes[stage].consul)
-    run:send_lane(self.lanes[stage].native)
+  for _, stage in ipairs(self.stages) do
+    for _, one in ipairs(stage) do run:send_lane(one) end
     if self.reasons[1] then return end
   end
 end
@@ -246,9 +257,9 @@ end
 
 local function preview(self, wants_diff, report)
   check_limits(self)
-  for _, stage in ipairs(STAGES) do
-    for _, kind in ipairs { "consul", "native" } do
-      for block in self.lanes[stage][kind]:batches() do
+  for _, stage in ipairs(self.stages) do
+    for _, one in ipairs(stage) do
+      for block in one:batches() do
         if wants_diff then report_diff(self, block, report) else report(transfer.words(block)) end
       end
     end
@@ -286,27 +297,30 @@ end
 -- @tparam ?boolean how.dry_run only reports what would happen
 -- @tparam ?boolean how.diff a dry run also reports the values
 -- @tparam ?function how.on_changes gets lists that have words and keys in turn; the words are the fields of the result.
---   With `diff`, it also gets a table from each key that changes to its `value` and its `previous` value
+--   With `diff`, it also gets a table from each key that changes to its `value` and its `previous` value. If it returns
+--   "printed", an error names only the first of the kept keys
 -- @tparam ?function how.on_existing if given, a conflict is no failure, and this function gets its key
 -- @treturn table the numbers of the keys that `on_changes` has got as `added`, `changed`, `removed` and `kept`
 function Plan:finish(how)
   local counts <const>, outcome = { added = 0, changed = 0, removed = 0, kept = 0 }, "nothing was written"
+  local named_max = NAMED_KEYS_MAX
   local function report(changes, values)
     for i = 1, #changes, 2 do counts[changes[i]] = counts[changes[i]] + 1 end
     self.line:erase()
-    if how.on_changes then how.on_changes(changes, values) end
+    if how.on_changes and how.on_changes(changes, values) == "printed" then named_max = NAMED_AGAIN_MAX end
   end
   if how.dry_run and not self.reasons[1] then
     preview(self, how.diff, report)
   elseif not self.reasons[1] then
     local run <const> = send(self, how, report)
     if run.done > 0 or run.is_in_doubt then
-      outcome = ("%d of %d keys are not done"):format(self.count - run.done, self.count)
+      outcome = ("%d of %d keys %s done"):format(self.count - run.done, self.count,
+        run.is_in_doubt and "may not be" or "are not")
     end
   end
   for key in self.kept:texts() do report { "kept", key } end
   self.line:erase()
-  if self.reasons[1] then refuse(self, outcome) end
+  if self.reasons[1] then refuse(self, outcome, named_max) end
   return counts
 end
 

@@ -1,13 +1,17 @@
---- Sends the steps of a plan (kvserver.admin.transfer.plan), and finds out which of them have a conflict.
+--- Sends the steps of a plan (kvserver.admin.transfer.plan) in batches, and finds out which of them have a conflict.
 --
+--     local native <close> = sender.lane(false)
+--     native:add(transfer.step { { key = "a", value = "1" } }, 1, 1)
 --     local run <const> = sender.new(node, to, { on_done = print, on_conflict = print })
---     run:send_lane(a_lane)
+--     run:send_lane(native)
 --
 -- Only Consul's API can set flags, so the steps that set them go there, and all others to the native API.
 local entries = require "kvserver.admin.transfer.entries"
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
+local queue = require "kvserver.admin.transfer.queue"
+local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local transfer = require "kvserver.transfer"
 local types = require "kvserver.types"
@@ -15,13 +19,67 @@ local uv = require "luv"
 
 local M = {}
 
+--- The number of steps in a request of the native API. A larger command would delay the writes of other clients.
+M.STEPS_MAX = 10000
+
+--- The number of operations in a transaction of Consul's API.
+M.CONSUL_OPERATIONS_MAX = 128
+
 local CONFLICT <const>, TOO_LARGE <const> = 409, 413
 local CONSUL_TASKS <const> = 16 -- its transactions are small, so several must share each write to the disk
-local CONSUL_CONFLICTS <const> = { "index is stale$", "^failed index check", "doesn't exist$", " exists$" }
-local MISSING <const> = { modified = 0 }
 -- A missing key can be created and deleted again before the sender looks. The batch is then valid again.
 local UNEXPLAINED_MAX <const> = 10
 local FLICKERING <const> = "another client keeps creating and deleting one of the keys"
+
+-- ---- lanes ----
+
+local Lane = {}
+Lane.__index = Lane
+
+--- Creates an empty LANE, which holds the steps for one API, and groups them into the batches of single requests.
+-- @tparam boolean is_for_consul
+-- @return the lane, a `<close>` value with the field `is_for_consul`
+function M.lane(is_for_consul)
+  return setmetatable({
+    is_for_consul = is_for_consul, weight_max = is_for_consul and M.CONSUL_OPERATIONS_MAX or M.STEPS_MAX,
+    ended = queue.new(), counts = {}, blocks = {}, count = 0, weight = 0, bytes = 0,
+  }, Lane)
+end
+
+local function end_batch(self)
+  if self.count == 0 then return end
+  self.ended:push(table.concat(self.blocks))
+  table.insert(self.counts, self.count)
+  self.blocks, self.count, self.weight, self.bytes = {}, 0, 0, 0
+end
+
+--- Adds steps. They go into the same batch.
+-- @tparam string block see src/script/bindings/transfer/step.h
+-- @tparam integer count the number of its steps
+-- @tparam integer weight the same; for Consul's API, the number of operations
+function Lane:add(block, count, weight)
+  if self.weight + weight > self.weight_max or self.bytes >= spool.BLOCK_BYTES then end_batch(self) end
+  self.blocks[#self.blocks + 1] = block
+  self.count, self.weight, self.bytes = self.count + count, self.weight + weight, self.bytes + #block
+end
+
+--- Returns the batches in their order. Call it after the last `add`.
+-- @treturn function an iterator that returns a block, and the number of its steps
+-- @treturn integer the number of batches
+function Lane:batches()
+  end_batch(self)
+  local next_block <const>, taken = self.ended:texts(), 0
+  return function()
+    taken = taken + 1
+    return next_block(), self.counts[taken]
+  end, #self.counts
+end
+
+function Lane:__close()
+  local _ <close> = self.ended
+end
+
+-- ---- sending ----
 
 local Sender = {}
 Sender.__index = Sender
@@ -55,22 +113,17 @@ local function request(self, block, is_for_consul)
   return self.to:send("POST", path .. "?mode=sync", { body = body, headers = headers }), false
 end
 
+-- The operations that a plan sends to Consul's API can fail only because of their conditions.
 local function is_conflict(response)
   local body <const> = response.status == CONFLICT and json.decode(response.body)
-  if type(body) ~= "table" then return false end
-  local consul_error <const> = type(body.Errors) == "table" and body.Errors[1]
-  if not consul_error then return body.err_code == "condition_failed" end
-  for _, pattern in ipairs(CONSUL_CONFLICTS) do
-    if consul_error.What:find(pattern) then return true end
-  end
-  return false
+  return type(body) == "table" and (body.Errors ~= nil or body.err_code == "condition_failed")
 end
 
 -- Returns whether the keys are as a step leaves them. A value counts only if this sender may have written it.
 local function has_taken_effect(step, present, is_in_doubt)
   if #step > 1 and step[1].deletes and not is_in_doubt then return false end -- a move needs its source
   for _, write in ipairs(step) do
-    local entry <const> = present[write.key] or MISSING
+    local entry <const> = present[write.key]
     if write.deletes and entry.modified ~= 0 then return false end
     if write.value then
       local is_same <const> = entry.hash == types.hash(write.value) and entry.flags == write.flags and not entry.lease
@@ -80,31 +133,29 @@ local function has_taken_effect(step, present, is_in_doubt)
   return true
 end
 
--- Reads the keys of refused steps, and reports the steps that cannot be sent again. Returns the others, and whether the
--- job has failed.
-local function sort_out(self, steps, is_in_doubt)
-  local keys <const>, present <const>, rest <const>, has_failed = {}, {}, {}, false
+-- Reads the keys of refused steps, and reports their conflicts. Returns the steps that can be sent again; nil if an
+-- atomic job has failed.
+local function sort_out(self, steps, is_in_doubt, is_atomic)
+  local keys <const>, rest <const>, done <const>, has_failed = {}, {}, {}, false
   for _, step in ipairs(steps) do
     for _, write in ipairs(step) do keys[#keys + 1] = write.key end
   end
-  entries.lookup(self.node, keys, function(key, value, modified, details)
-    present[key] = { modified = modified, hash = types.hash(value), flags = details.flags, lease = details.lease }
-  end)
+  local present <const> = entries.summaries(self.node, keys)
   for _, step in ipairs(steps) do
     local changed = nil
     for _, write in ipairs(step) do
-      if (present[write.key] or MISSING).modified ~= write.modified then changed = changed or write.key end
+      if present[write.key].modified ~= write.modified then changed = changed or write.key end
     end
-    if not changed then
-      rest[#rest + 1] = step
-    elseif has_taken_effect(step, present, is_in_doubt) then
-      note_done(self, step.block, 1)
+    if not changed or has_taken_effect(step, present, is_in_doubt) then
+      table.insert(changed and done or rest, step)
     else
       self.is_in_doubt = self.is_in_doubt or is_in_doubt
-      has_failed = self.on_conflict(changed, not present[changed]) or has_failed
+      has_failed = self.on_conflict(changed, present[changed].modified == 0) or has_failed
     end
   end
-  return rest, has_failed
+  if has_failed and is_atomic then return nil end
+  for _, step in ipairs(done) do note_done(self, step.block, 1) end
+  return rest
 end
 
 local function joined(steps, first, last)
@@ -126,8 +177,8 @@ local function send_batch(self, block, count, is_for_consul, is_atomic)
       send_batch(self, joined(steps, 1, half), half, is_for_consul)
       block, count = joined(steps, half + 1, count), count - half
     elseif is_conflict(response) then
-      local rest <const>, has_failed <const> = sort_out(self, transfer.steps(block), is_in_doubt)
-      if has_failed and is_atomic then break end
+      local rest <const> = sort_out(self, transfer.steps(block), is_in_doubt, is_atomic)
+      if not rest then break end
       if #rest == count then unexplained = unexplained + 1 end
       if unexplained == UNEXPLAINED_MAX then errors.raise("condition_failed", FLICKERING) end
       block, count = joined(rest, 1, #rest), #rest
@@ -150,7 +201,7 @@ function Sender:send_atomic(block, count, is_for_consul)
 end
 
 --- Sends the batches of a lane. A conflict does not stop the other steps. Raises an error if a request fails.
--- @param lane see kvserver.admin.transfer.lane
+-- @param lane
 function Sender:send_lane(lane)
   local next_batch <const>, batches <const> = lane:batches()
   local failure = nil

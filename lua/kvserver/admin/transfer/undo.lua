@@ -4,18 +4,15 @@
 --
 -- Sorting brings the changes of each key together. A key is written only if it is still as the entries have left it.
 -- Its version shows that, unless the key is missing. So the later deletions are read, too: a key that was written and
--- deleted again has changed since.
---
--- An entry that both deletes and writes keys may be a MOVE, after which the written keys have the only copies of the
--- deleted values. So if such a value does not come back, the keys that may carry it stay, too.
+-- deleted again has changed since. kvserver.admin.transfer.moves protects the values that the entries have moved.
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local entries = require "kvserver.admin.transfer.entries"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
+local moves = require "kvserver.admin.transfer.moves"
 local past = require "kvserver.admin.transfer.past"
 local plan = require "kvserver.admin.transfer.plan"
-local queue = require "kvserver.admin.transfer.queue"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
@@ -27,19 +24,14 @@ local M = {}
 -- bits; and of the replaced entry, the hash (0: none), offset and size of the value, the flags, and the lease or 0.
 local RECORD <const> = ">zi8i8i8Bi8i8i8s1i8"
 local HAD_LEASE <const>, IS_OUTSIDE <const>, LACKS_DETAILS <const> = 1, 2, 4
--- A key for the second pass: its fate; the key; its version; the offset (-1: none), size and flags of its earlier
--- value; and its TRAIL, which has for each change by a move the index, 1 for a deletion, and the hash of the value.
-local NOTE <const>, TRACE <const> = "<Bs4i8i8i8s1s4", "<i8Bi8"
-local IS_BACK <const>, STAYS <const>, IS_POSTPONED <const> = 1, 2, 3
 local WRITES <const>, DELETES <const> = 1, 2
 local GROUP_KEYS <const> = 2000 -- their present entries are read together
-local MISSING <const> = { modified = 0, hash = 0 }
 
 local PARTIAL <const> = "to undo only the other keys, pass --partial (in Lua: partial = true)"
 local REASONS <const> = {
   changed = { "a key has changed since", PARTIAL },
   leased = { "a key has or had a lease or a session", PARTIAL },
-  carrying = { "a key may have the only copy of a moved value whose source is kept or outside the prefix", PARTIAL },
+  carrying = { "a key may have the only copy of a moved value", "restore its source, or widen --prefix; " .. PARTIAL },
 }
 
 -- ---- collecting the changes ----
@@ -82,7 +74,7 @@ local function each_key(run)
         }
         found.index, found.hash, found.bits = index, hash, found.bits | bits
         if run.effects[index] == WRITES | DELETES or hash == 0 and found.trail[1] then
-          table.insert(found.trail, TRACE:pack(index, hash == 0 and 1 or 0, hash == 0 and old_hash or hash))
+          table.insert(found.trail, moves.trace(index, hash == 0, hash == 0 and old_hash or hash))
         end
       elseif found then
         found.is_deleted_later = true
@@ -93,12 +85,12 @@ local function each_key(run)
   end
 end
 
--- ---- the first pass: each key alone ----
+-- ---- deciding ----
 
-local function earlier_value(run, offset, size)
-  if offset < 0 then return nil end
-  files.seek(run.values.stream, run.values.name, "set", offset)
-  return size == 0 and "" or assert(run.values:read(size))
+local function earlier_value(run, change)
+  if change.offset < 0 then return nil end
+  files.seek(run.values.stream, run.values.name, "set", change.offset)
+  return change.size == 0 and "" or assert(run.values:read(change.size))
 end
 
 local function keep(run, key, cause)
@@ -113,119 +105,57 @@ local function is_unchanged(change, entry)
 end
 
 -- Returns the fate of a key. It gets its step at once only if that cannot lose a value: the key is missing, or only its
--- flags differ.
+-- flags differ. The second result is then true.
 local function decide(run, change, entry)
   local has_old_value <const> = entry.hash == change.old_hash
-  local left_alone <const> = has_old_value and IS_BACK or STAYS
-  if change.bits & IS_OUTSIDE ~= 0 then return left_alone end
+  if change.bits & IS_OUTSIDE ~= 0 then return moves.STAYS end
   run.keys = run.keys + 1
-  if has_old_value and entry.modified == 0 then return IS_BACK end
+  if has_old_value and entry.modified == 0 then return moves.RESTORED end
   if change.bits & LACKS_DETAILS ~= 0 then
     errors.raise("compacted", ("%s: an older version has recorded this change without the flags and the session, so "
       .. "nothing was written; read a saved log with --from"):format(spelling.quote(change.key)))
   end
+  local has_lease <const> = entry.lease ~= nil or entry.session ~= nil
   local had_lease <const>, can_restore <const> = change.bits & HAD_LEASE ~= 0, is_unchanged(change, entry)
   -- A lease cannot come back, so any lease counts if somebody has restored the key since.
-  local has_old_life = not entry.has_lease
-  if change.was_leased then has_old_life = entry.lease == change.lease or entry.has_lease and not can_restore end
-  if has_old_value and entry.flags == change.flags and has_old_life then return IS_BACK end
-  if had_lease or entry.has_lease or not can_restore then
-    keep(run, change.key, (had_lease or entry.has_lease) and "leased" or "changed")
-    return left_alone
+  local has_old_life = not has_lease
+  if change.was_leased then has_old_life = entry.lease == change.lease or has_lease and not can_restore end
+  if has_old_value and entry.flags == change.flags and has_old_life then return moves.RESTORED end
+  if had_lease or has_lease or not can_restore then
+    keep(run, change.key, (had_lease or has_lease) and "leased" or "changed")
+    return has_old_value and (change.was_leased or not has_lease) and moves.RESTORED or moves.STAYS
   end
-  if entry.modified ~= 0 and not has_old_value then return IS_POSTPONED end
+  if entry.modified ~= 0 and not has_old_value then return moves.POSTPONED end
   run.restores_keys = run.restores_keys or entry.modified == 0
-  local value <const> = earlier_value(run, change.offset, change.size)
+  local value <const> = earlier_value(run, change)
   run.work:step { { key = change.key, modified = entry.modified, value = value, flags = change.flags } }
-  return IS_BACK
+  return moves.RESTORED, true
 end
 
 local function decide_each(run, node)
   local next_change <const> = each_key(run)
   run.values:rewind()
   repeat
-    local changes <const>, keys <const>, present <const>, notes <const> = {}, {}, {}, {}
+    local changes <const>, keys <const>, notes <const> = {}, {}, {}
     for change in next_change do
       if change.bits & IS_OUTSIDE == 0 or change.trail[1] then
         changes[#changes + 1], keys[#keys + 1] = change, change.key
       end
       if #keys == GROUP_KEYS then break end
     end
-    entries.lookup(node, keys, function(key, value, modified, details)
-      present[key] = {
-        modified = modified, hash = types.hash(value), flags = details.flags, lease = details.lease,
-        has_lease = details.lease ~= nil or details.session ~= nil,
-      }
-    end)
+    local present <const> = entries.summaries(node, keys)
     for _, change in ipairs(changes) do
-      local entry <const> = present[change.key] or MISSING
-      local fate <const> = decide(run, change, entry)
-      if fate == IS_POSTPONED or change.trail[fate == STAYS and 1 or 2] then
-        notes[#notes + 1] = NOTE:pack(fate, change.key, entry.modified, change.offset, change.size, change.flags or "",
-          table.concat(change.trail))
+      local entry <const> = present[change.key]
+      local fate <const>, is_written <const> = decide(run, change, entry)
+      if fate == moves.POSTPONED or change.trail[is_written and 2 or 1] then
+        local is_held <const> = fate ~= moves.POSTPONED and not (is_written or entry.lease or entry.session)
+        change.fate, change.modified, change.held = fate, entry.modified, is_held and entry.hash or 0
+        notes[#notes + 1], change.trail = change, table.concat(change.trail)
       end
     end
-    run.notes:push(table.concat(notes))
+    run.notes:add(notes)
     run.work.line:show("checked %d keys", run.keys)
   until #keys < GROUP_KEYS
-end
-
--- ---- the second pass: the moves ----
-
--- Follows the trail of a key. `lost` maps the index of a move to the set of the hashes of its deleted values that do
--- not come back. With `stays`, the key itself does not come back. Returns whether the key must not be deleted, whether
--- it must not be overwritten, and whether `lost` has grown.
-local function follow_trail(trail, lost, stays)
-  local is_from_move, has_lost_value, has_grown, at = false, false, false, 1
-  while at <= #trail do
-    local index, deletes, hash
-    index, deletes, hash, at = TRACE:unpack(trail, at)
-    if deletes == 0 then
-      is_from_move, has_lost_value = is_from_move or lost[index] ~= nil, has_lost_value or (lost[index] or {})[hash]
-    else
-      if stays or is_from_move then
-        lost[index] = lost[index] or {}
-        has_grown, lost[index][hash] = has_grown or not lost[index][hash], true
-      end
-      is_from_move, has_lost_value = false, false
-    end
-  end
-  return is_from_move, has_lost_value, has_grown
-end
-
--- Returns whether a key may carry a lost value, and whether `lost` has grown.
-local function judge(note, lost)
-  local is_from_move <const>, has_lost_value <const>, has_grown = follow_trail(note.trail, lost, note.fate == STAYS)
-  local carries <const> = note.fate == IS_POSTPONED and (has_lost_value or note.offset < 0 and is_from_move)
-  return carries, carries and select(3, follow_trail(note.trail, lost, true)) or has_grown
-end
-
-local function each_note(run, visit)
-  local note <const> = {}
-  for group in run.notes:texts() do
-    local at = 1
-    while at <= #group do
-      note.fate, note.key, note.modified, note.offset, note.size, note.flags, note.trail, at = NOTE:unpack(group, at)
-      visit(note)
-    end
-  end
-end
-
--- A key that stays can be the source of an earlier move, so the search repeats until it finds no further lost value.
-local function decide_postponed(run)
-  local lost <const> = {}
-  repeat
-    local has_grown = false
-    each_note(run, function(note) has_grown = select(2, judge(note, lost)) or has_grown end)
-  until not has_grown
-  each_note(run, function(note)
-    if judge(note, lost) then return keep(run, note.key, "carrying") end
-    if note.fate ~= IS_POSTPONED then return end
-    local value <const> = earlier_value(run, note.offset, note.size)
-    local flags <const> = note.flags ~= "" and note.flags or nil
-    run.work:step({ { key = note.key, modified = note.modified, value = value, deletes = not value, flags = flags } },
-      "overwrites")
-  end)
 end
 
 -- ---- the command ----
@@ -267,7 +197,7 @@ function M.run(node, range, options, on_changes)
   local work <close> = plan.open(node, "undo")
   local records <close> = sorter.open()
   local values <close> = spool.open()
-  local notes <close> = queue.new()
+  local notes <close> = moves.open()
   local run <const> = {
     last = last, is_partial = options.partial, work = work, records = records, values = values, values_bytes = 0,
     notes = notes, effects = {}, count = 0, keys = 0, kept_for = { changed = 0, leased = 0, carrying = 0 },
@@ -281,7 +211,7 @@ function M.run(node, range, options, on_changes)
       prefix ~= "" and " with this prefix" or "", past.range_text(first, last)))
   end
   decide_each(run, node)
-  decide_postponed(run)
+  notes:resolve(work, function(note) return earlier_value(run, note) end, function(key) keep(run, key, "carrying") end)
   if gap and run.restores_keys then
     arguments.warn(("the changes at %s are unknown; a key that was written and deleted again there comes back, too")
       :format(gap))
