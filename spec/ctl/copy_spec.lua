@@ -405,6 +405,8 @@ describe("kv.move #long", function()
     w:run("kv.put", "a/other", "1")
     w:run("kv.move", "a/", "c/", PREFIX)
     w:assert_fails("no key begins with", "kv.move", "a/", "b/", PREFIX)
+    w:run("kv.put", "b/other", "later")
+    w:assert_fails("no key begins with", "kv.move", "a/", "b/", PREFIX)
   end)
 
   it("does not leave a permanent value only in a target that expires", function()

@@ -240,6 +240,20 @@ describe("kv.undo #long", function()
     end
   end)
 
+  it("undoes a swap of more keys than fit into one transaction", function()
+    local w <close> = world()
+    local before <const> = {}
+    for i = 1, 65 do before["a/" .. i], before["b/" .. i] = "A" .. i, "B" .. i end
+    w:run("kv.mput", before)
+    w:put_flagged("a/1", "A1", 7)
+    local first <const> = w:last_index() + 1
+    for _, move in ipairs { "a/t/", "b/a/", "t/b/" } do
+      w:run("kv.move", move:sub(1, 2), move:sub(3), { prefix = true })
+    end
+    w:run("kv.undo", first .. ".." .. w:last_index())
+    assert.same(before, w:keys())
+  end)
+
   it("deletes the target of a move only while its source still has the value, for good", function()
     local w <close> = world()
     local first <const> = w:run("kv.put", "a", "1").index

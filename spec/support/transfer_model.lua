@@ -99,9 +99,9 @@ local function is_repeated(state, log, command)
   for _, event in ipairs(log) do
     if next(sources_of(event.before, command)) then last = event end
   end
-  for key, source_key in pairs(last and sources_of(last.before, command) or {}) do
+  for key in pairs(last and sources_of(last.before, command) or {}) do
     local target <const> = state[key]
-    if target and (target.index >= last.index or target.value == last.before[source_key].value) then return true end
+    if target and target.index == last.index then return true end
   end
   return false
 end

@@ -153,21 +153,18 @@ local function folder_checker()
 end
 
 -- Returns whether the last change of the sources in the node's history can be the last batch of this move: it has
--- deleted a key whose target has the same value, or was written at that time or later.
+-- deleted a key, and written its target.
 local function was_moved(node, from, to, is_prefix, last)
   local after, event = 0, nil
   while after < last do
     local news <const> = common.read_kept(node:http(), { [is_prefix and "prefix" or "key"] = from }, after, last)
     after, event = news.index, news.events[#news.events] or event
   end
-  local keys <const>, old_values <const>, is_moved = {}, {}, false
+  local keys <const>, is_moved = {}, false
   for i, change in ipairs(event and event.changes or {}) do
     keys[i] = spelling.of(spelling.bytes(to) .. spelling.bytes(change.key):sub(#spelling.bytes(from) + 1))
-    old_values[keys[i]] = change.previous and change.previous.value
   end
-  entries.lookup(node, keys, function(key, value, modified)
-    is_moved = is_moved or modified >= event.index or value == old_values[key]
-  end)
+  entries.lookup(node, keys, function(_, _, modified) is_moved = is_moved or modified == event.index end)
   return is_moved
 end
 

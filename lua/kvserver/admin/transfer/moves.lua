@@ -127,8 +127,21 @@ local function is_overwritten_source(note)
   return false
 end
 
+-- Returns a function that gives the same id to the waiting keys that are connected by equal values (union-find).
+local function find_cycles(self, waiting)
+  local parents <const> = {}
+  local function root(hash) return not parents[hash] and hash or root(parents[hash]) end
+  local function id_of(note) return root((select(3, each_trace(note.trail)()))) end
+  each_note(self, function(note)
+    for _, _, hash in each_trace(waiting[note.key] and note.trail or "") do
+      if root(hash) ~= id_of(note) then parents[id_of(note)] = root(hash) end
+    end
+  end)
+  return id_of
+end
+
 --- Adds the steps for the postponed keys to a plan. The sources that must be overwritten come first. Each waits until
--- the value that it carries is back at its own source. If they all wait for each other, as after a swap, they are one
+-- the value that it carries is back at its own source. Those that wait for each other, as after a swap, are one
 -- step. The version of a source that already has its value again is a condition for the key that carries this value.
 -- @param work see kvserver.admin.transfer.plan
 -- @tparam function value_of gets a note, and returns the earlier value of its key
@@ -162,9 +175,12 @@ function Moves:resolve(work, value_of, on_kept)
       work:step(add_writes({}, note))
     end)
     if not has_progress then
-      local cycle <const> = {}
-      each_note(self, function(note) return waiting[note.key] and add_writes(cycle, note) end)
-      work:step(cycle)
+      local cycle_of <const>, cycles <const> = find_cycles(self, waiting), {}
+      each_note(self, function(note)
+        local id <const> = waiting[note.key] and cycle_of(note)
+        if id then cycles[id] = add_writes(cycles[id] or {}, note) end
+      end)
+      for _, writes in pairs(cycles) do work:step(writes) end
       break
     end
   end
