@@ -298,6 +298,7 @@ describe("the data view", function()
       b:click "Delete"
       b:click "Show the value that you last saw"
       b:wait "Earlier value"
+      b:wait " · version "
       assert.equal(value, b:run "return document.querySelector('pre').textContent")
       assert.equal(value, b:download "Download")
       b:click "Put back"
