@@ -134,7 +134,8 @@ local function find_cycles(self, waiting)
   local function id_of(note) return root((select(3, each_trace(note.trail)()))) end
   each_note(self, function(note)
     for _, _, hash in each_trace(waiting[note.key] and note.trail or "") do
-      if root(hash) ~= id_of(note) then parents[id_of(note)] = root(hash) end
+      local a <const>, b <const> = root(hash), id_of(note) -- hashes are random, so their order keeps the trees flat
+      if a ~= b then parents[math.min(a, b)] = math.max(a, b) end
     end
   end)
   return id_of
