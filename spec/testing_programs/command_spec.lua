@@ -77,7 +77,7 @@ describe("kvserver --test", function()
   it("stops after --for, and says what is left", function()
     local done <const> = test(dir, { "--for", "1ms" }, ADD_ONCE)
     assert.equal(3, done.code, done.stdout)
-    assert.matches("UNDECIDED: no run with a fault has finished; tried 0 of %d+ faults", done.stdout)
+    assert.matches("UNDECIDED: %-%-for 1ms has ended before a fault was tried at each request; tried 0 of", done.stdout)
     assert.matches("the time ran out with %d+ faults left", done.stdout)
   end)
 

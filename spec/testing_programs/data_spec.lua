@@ -28,6 +28,13 @@ describe("the comparison of data", function()
       (differences(function() return { a = "1", b = "1", c = "1" } end, { a = "2", c = "1", d = "1" })))
   end)
 
+  it("names a key that is permanent, but expires in each run without faults", function()
+    assert.equal("lock is permanent; without faults it expires",
+      (differences(function(n) return { lock = "~" .. n } end, { lock = "me" })))
+    assert.equal("", (differences(function() return { lock = "~me" } end, {})))
+    assert.equal("", (differences(function(n) return { lock = n == 3 and "me" or "~me" } end, { lock = "me" })))
+  end)
+
   it("needs no further run for equal data, and one for other data even without time", function()
     assert.same({ "", 1 }, { differences(function() return { a = "1" } end, { a = "1" }) })
     assert.same({ "", 2 }, { differences(function(n) return { time = "t" .. n } end, { time = "t2" }, 0) })

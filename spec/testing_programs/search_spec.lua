@@ -138,10 +138,26 @@ describe("the search of kvserver --test", function()
     assert.equal("no end", findings[1].title)
   end)
 
-  it("does not pass a program if no run with a fault has finished", function()
-    local search <const>, _, text <const> = search_with({}, function(_, _, search) search.deadline_ms = 0 end)
-    assert.equal(0, search.survived)
-    assert.matches("^UNDECIDED: no run with a fault has finished; tried 0 of %d+ faults.*the time ran out", text)
+  describe("with many requests", function()
+    local requests <const> = { REQUESTS[1] }
+    for i = 2, 8 do requests[i] = { number = i, method = "GET", target = "/kv/a", keys = { "a" } } end
+
+    it("is undecided if the time ends before a fault was tried at each request", function()
+      local _, _, text <const> = search_with({ requests = requests }, function(_, runs_count, search)
+        if runs_count == 3 then search.deadline_ms = 0 end
+      end)
+      assert.matches("^UNDECIDED: %-%-for 1h has ended before a fault was tried at each request; tried 2 of", text)
+    end)
+
+    it("tries the other requests first once half of the time is over, and counts a fault that has not happened",
+      function()
+        local search <const> = search_with({ requests = requests }, function(_, runs_count, search)
+          search.deadline_ms = runs_count <= #requests and task.now_ms() + 60000 or 0
+          return nil, runs_count ~= 3
+        end)
+        assert.same({ #requests, 1 }, { search.tried, search.unreached })
+        assert.is_nil(search:doubt())
+      end)
   end)
 
   it("does not let the faults that it has not tried look like failures", function()

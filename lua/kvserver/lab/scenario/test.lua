@@ -27,7 +27,7 @@ local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with eac
   .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR "
   .. "and ETCDCTL_ENDPOINTS. COMMAND must exit with 0 if its result is right."
 local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 the search has checked "
-  .. "nothing or was aborted, 130 interrupted. CMD is a shell command."
+  .. "nothing, has left a request without a fault, or was aborted, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local BASELINE_MS <const> = 6000 -- with --fault, the time for further runs that confirm other data
 local RESTART_MS_MAX <const> = 3 * 3600 * 1000

@@ -95,6 +95,9 @@ end
 local function difference_of(expected, key, entry)
   local usual <const> = expected.entries[key]
   if usual and entry then
+    if usual.always_expires and not entry.expires then
+      return { key = key, entry = entry, text = shown_key(key) .. " is permanent; without faults it expires" }
+    end
     if usual.varies or usual.hash == entry.hash then return nil end
   elseif not (usual or entry) or (usual or entry).expires then
     return nil
@@ -138,7 +141,8 @@ end
 -- @tparam function run does another such run, and calls `add` if it leaves data
 -- @tparam number budget_ms the time for the runs that are not strictly needed
 -- @return the baseline. After the first `add`, `expected` has `code` (the exit code of the program), `entries` (the
--- keys of all runs, with `varies` if their values differ) and `prefixes` (those of the keys that only some runs leave)
+-- keys of all runs, with `varies` if their values differ, and `always_expires`) and `prefixes` (those of the keys that
+-- only some runs leave)
 function M.baseline(run, budget_ms)
   return setmetatable({ run = run, left_ms = budget_ms, runs = {}, asked_count = 1 }, Baseline)
 end
@@ -178,6 +182,7 @@ function Baseline:add(data, code)
     for key, entry in pairs(run) do
       local usual <const> = entries[key] or { text = entry.text, hash = entry.hash }
       usual.varies, usual.expires = usual.varies or usual.hash ~= entry.hash, usual.expires or entry.expires
+      usual.always_expires = usual.always_expires ~= false and entry.expires == true
       usual.is_rewritten = usual.is_rewritten or entry.is_rewritten
       entries[key], counts[key] = usual, (counts[key] or 0) + 1
     end

@@ -310,7 +310,7 @@ local function trials_of(all, choose)
       end
       local place <const> = kind == "pause" and shared_keys[at] ~= subjects[at] and shared_addresses[at] or address
       local trial <const> = {
-        number = request.number, cost = cost * ranks[at], fallbacks = { fault_at(by_method) },
+        request = request, number = request.number, cost = cost * ranks[at], fallbacks = { fault_at(by_method) },
         fault = fault_at((place.path or place.key) and place or by_method), request_kind = request_kind,
       }
       if loose[at] ~= subjects[at] and loose[at]:find "[^/*]" then
@@ -334,7 +334,7 @@ end
 
 --- Returns the trials for a program, most promising first.
 -- @tparam table all the requests of a run without faults (kvserver.scenario.test.run)
--- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and
+-- @treturn table a list of tables with `request`, its `number`, `fault` (kvserver.scenario.test.spec), and
 -- `fallbacks`: less exact faults, for a request whose key or path turns out to differ from run to run
 -- @treturn integer the number of requests that have trials
 function M.trials(all)

@@ -65,7 +65,7 @@ function M.new(options, pool)
   local self <const> = setmetatable({
     options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
     results = {}, trials = {}, queue = {}, groups = {}, tried = 0, unreached = 0, survived = 0, covered = {},
-    blind_spots = {}, other_data = {},
+    blind_spots = {}, other_data = {}, begun = {},
   }, Search)
   self.baseline = data.baseline(function()
     local result <const> = run(self, {})
@@ -102,7 +102,7 @@ local function count(self, trial)
   if result.verdict == "undecided" or result.has_fault == false then
     self.unreached = self.unreached + 1
   else
-    self.covered[trial.number] = true
+    self.covered[trial.request] = true
   end
 end
 
@@ -159,13 +159,25 @@ local function try_and_count(self, trial)
   end
 end
 
+-- Removes the next trial from the queue. A search is undecided until each request has had a trial, so the untried ones
+-- go first in the second half of the time.
+local function take_trial(self)
+  local at = #self.queue
+  if self.deadline_ms - task.now_ms() < texts.ms(self.options["for"]) / 2 then
+    while at > 0 and self.begun[self.queue[at].request] do at = at - 1 end
+  end
+  local trial <const> = table.remove(self.queue, at > 0 and at or #self.queue)
+  self.begun[trial.request] = true
+  return trial
+end
+
 -- Tries faults until one is suspected, or none may start. Runs wait for elections, leases and the program's own timers,
 -- so extra runs start while a processor is idle. They start one by one, because each may be about to use it.
 local function work(self)
   local options <const>, active_count, ended, problem = self.options, 0, task.event(), nil
   local tasks <close> = children.tasks()
   local function start()
-    local trial <const> = table.remove(self.queue)
+    local trial <const> = take_trial(self)
     active_count = active_count + 1
     table.insert(tasks, task.spawn(function()
       local ok <const>, why <const> = pcall(try_and_count, self, trial)
@@ -274,6 +286,11 @@ function Search:doubt()
   if ending.is_allowed and not self.options.check then
     return ("your program exits with %d even without faults, and --allow-exit hides this; mend it, or let --check "
       .. "judge the result (--check true accepts any)"):format(ending.code)
+  end
+  for _, trial in ipairs(self.is_interrupted and {} or self.queue) do
+    if not self.begun[trial.request] then
+      return ("--for %s has ended before a fault was tried at each request"):format(self.options["for"])
+    end
   end
   return self.survived == 0 and "no run with a fault has finished" or nil
 end

@@ -136,7 +136,7 @@ end
 local function unchecked_kills_of(search)
   local options <const> = search.options
   if not (search.kills or {})[1] or options.check then return nil end
-  return ("  only exit codes%s decided; to test more, such as a key's TTL or lease, add --check")
+  return ("  only exit codes%s decided; to test more, such as the length of a TTL, add --check")
     :format(options.same_data and " and values" or "")
 end
 
