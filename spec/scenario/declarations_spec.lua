@@ -67,8 +67,10 @@ describe("a scenario in a script", function()
     assert.matches("^x %(sim, seed 1%)\n.*\nx %(2%) %(sim, seed 2%)\n.*\n2 passed", result.stdout)
   end)
 
-  it("gets a message if the file never reaches its declaration", function()
-    assert.matches("no scenario has run", run('local function main() kv.scenario("x", ONE, fine) end').stderr)
+  it("is undecided if the file never reaches its declaration", function()
+    local result <const> = run 'local function main() kv.scenario("x", ONE, fine) end'
+    assert.equal(3, result.code)
+    assert.matches("undecided: [^\n]*no scenario has run", result.stderr)
     assert.equal("", run("kv.cluster(ONE)").stderr)
   end)
 end)

@@ -45,6 +45,14 @@ describe("a folder of scenarios", function()
     has(dir:read "r/b-same-sim-5/verdict.json", '"verdict":"pass"')
   end)
 
+  it("is undecided if a file never reaches its scenario, unless another file loads it", function()
+    local unreached <const> = KV .. 'return function() kv.scenario("x", { nodes = 1 }, function() end) end'
+    local dir <close> = folder { a = 'require "used"()', used = unreached, unused = unreached }
+    local result <const> = run(dir, "--script", "s", "--seed", "1")
+    assert.equal(3, result.code)
+    has(result.stdout, "files without a scenario: used.lua\nundecided in s/unused.lua\n1 passed, 0 failed, 1 undecided")
+  end)
+
   it("passes the options on to each file #long", function()
     local dir <close> = folder { a = scenario "one" .. scenario "two", b = scenario("three", "error 'no'") }
     for _, case in ipairs {

@@ -96,7 +96,9 @@ describe("c:invariant", function()
 
   it("accepts table helpers, missing keys, and the length of an empty table", function()
     local function is_list(t) return #t > 0 or t[1] ~= nil end
-    judge("pass", nil, "none/", function(keys) return #keys == 0 end)
+    expect("pass", nil, function(c)
+      c:invariant("few", "none/", function(keys) return #keys == 0 end, { may_be_empty = true })
+    end)
     judge("pass", nil, "k/", function(keys)
       keys[1] = "own"
       return #keys == 1
@@ -159,14 +161,17 @@ describe("c:invariant", function()
     expect("undecided", "positive: its function has no `return`, and has reached no assertion", scenario "other")
   end)
 
-  it("passes with a warning if no key has ever had its prefix", function()
-    for prefix, warnings in pairs { a = {}, b = { 'any: no key has had the prefix "b"' } } do
-      assert.same(warnings, expect("pass", nil, function(c)
-        c:invariant("any", prefix, function() return true end)
+  it("is undecided if no key has ever had its prefix, unless that is intended", function()
+    local function with(prefix, options)
+      return function(c)
+        c:invariant("any", prefix, function() return true end, options)
         c.kv.put("a", "1")
         c.kv.delete "a"
-      end).warnings)
+      end
     end
+    expect("pass", nil, with "a")
+    expect("undecided", 'any: no key has had the prefix "b"; if that is intended, pass { may_be_empty', with "b")
+    expect("pass", nil, with("b", { may_be_empty = true }))
   end)
 
   it("reads more keys than one page has, and shows 20 of them, with those of the write #long", function()
@@ -422,7 +427,9 @@ describe("c:invariant", function()
           end)
         end)
         it("first", function() flash "a" end)
-        it("second", function() c:invariant("of test", "b", function(keys) return not keys.b end) end)
+        it("second", function()
+          c:invariant("of test", "b", function(keys) return not keys.b end, { may_be_empty = true })
+        end)
         it("third", function() flash "b" end)
         it("fourth", function() flash "a" end)
       end)

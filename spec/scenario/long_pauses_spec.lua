@@ -35,7 +35,7 @@ describe("long pauses", function()
     assert.near(29500, long[#long], 500)
   end)
 
-  it("outlast a timeout in a short worker, unlike the default pauses", function()
+  it("outlast a timeout in a short worker, unless they are turned off", function()
     local function failures_count(is_long)
       local count = 0
       for seed = 1, 6 do
@@ -45,14 +45,15 @@ describe("long pauses", function()
             for _ = 1, 20 do c.kv.put("k", "v") end
             assert(kv.now() - began < 2000, "too late")
           end)
-          pauses(c, is_long)
+          c:nemesis { workers = { kinds = { "pause" }, long_pauses = is_long }, requests = false }
           w:join()
         end, nil, seed)
         if result.verdict == "fail" and result.why:find "too late" then count = count + 1 end
       end
       return count
     end
-    assert.equal(0, failures_count(nil) + failures_count(false))
+    assert.equal(0, failures_count(false))
+    assert.is_true(failures_count(nil) > 0)
     assert.is_true(failures_count(true) > 0)
   end)
 

@@ -111,7 +111,7 @@ describe("a long stall", function()
     it(("finds an unfenced write under a %s hold of %d days, and none in its twin #long"):format(row[1], row[2]),
       function()
         local result <const>, seed <const>, faults <const> = find_bug(sell_seat(take, ttl_ms))
-        assert.matches("the bug: .*was stalled for", result.why)
+        assert.matches("the bug: .*is stalled at", result.why)
         assert.is_true(result.stats.events < EVENTS_MAX, result.stats.events)
         assert.equal(result.text, run(sell_seat(take, ttl_ms), { seed = seed, faults = faults }).text)
         local twin <const> = run(sell_seat(take, ttl_ms, true), { seed = seed })

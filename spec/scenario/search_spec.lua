@@ -27,7 +27,7 @@ local command_line = require "kvserver.scenario.run.command_line"
 if not command_line.has_seed then command_line.seed = 1 end
 ]]
 
--- A stall lets the lease expire, but no other worker takes over.
+-- A stall lets the lease expire.
 local HOLDER <const> = [[
   local c = kv.cluster { nodes = 1 }
   c:start()
@@ -38,26 +38,23 @@ local HOLDER <const> = [[
   end):join()
   assert(c.kv.get "hold")]]
 
--- `first` ends halfway under each stall. `second` needs its end, and has a bug in a seed with stalls.
+-- `first` prepares nothing after a stall. The others need its effect, and `buggy` has a bug in each later seed.
 local DEPENDENT <const> = [[
 local extras, is_prepared = require "kvserver.scenario.verbs.nemesis.extras", false
 kv.scenario("first", { nodes = 1 }, function(c)
   c:nemesis { workers = { kinds = { "pause" } } }
   local deadline = kv.now() + 50000
   c:worker("w", function()
-    for i = 1, 10 do
-      c.kv.put("n", tostring(i))
-      assert(kv.now() < deadline)
-    end
+    for i = 1, 10 do c.kv.put("n", tostring(i)) kv.now() end
+    is_prepared = kv.now() < deadline
   end):join()
-  is_prepared = true
 end)
 kv.scenario("second", { nodes = 1 }, function() assert(is_prepared, "unprepared") end)
 kv.scenario("third", { nodes = 3 }, function(c) assert(is_prepared, "unprepared") faults(c) end)
 kv.scenario("buggy", { nodes = 3 }, function(c)
   assert(is_prepared, "unprepared")
   faults(c)
-  assert(not extras.of(kv.seed()).stall, "a bug")
+  assert(not next(extras.of(kv.seed())), "a bug")
 end)]]
 
 local function run(dir, args, how)
@@ -165,7 +162,7 @@ describe("a plain run of a scenario", function()
     dir:write("s.lua", HEAD:gsub("if not command_line.has_seed[^\n]*", "") .. DEPENDENT)
     for _ = 1, 3 do -- the first seed is random
       local done <const> = run(dir, { "--script", "s.lua", "--quiet" })
-      assert.matches("discarded: .*\nFAIL: buggy, [^\n]*\n[^\n]*a bug\n.*\n3 passed, 1 failed", done.stdout)
+      assert.matches("\nFAIL: buggy, [^\n]*\n[^\n]*a bug\n.*\n3 passed, 1 failed", done.stdout)
       assert.same({}, extras.of(tonumber(done.stdout:match "^first %(sim, seed (%d+)")))
       local seed <const> = done.stdout:match "run again: [^\n]* %-%-seed (%d+) %-%-last 'buggy'\n"
       assert.matches("a bug\n.*\n3 passed, 1 failed, 0 undecided",
@@ -185,24 +182,29 @@ describe("a plain run of a scenario", function()
     assert.same({ true, true, true, true, true, true, true, true }, remainders)
   end)
 
-  it("needs a second seed that passes, even if the budget is used up #long", function()
-    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)
-      if kv.seed() == 2 or kv.seed() == 3 then by_chance "no luck" end]]
-    assert.matches("\nPASS: s, seeds 1 to 4, ", done.stdout)
+  it("tries eight seeds with workers, even if the first one uses up the budget #long", function()
+    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)]]
+    assert.matches("\nPASS: s, seeds 1 to 8, ", done.stdout)
+    assert.not_matches("not tested", done.stdout)
   end)
 
-  it("gives up on a second seed after ten costly ones, and says what it has not tested #long", function()
+  it("says so if only its first seed has had faults #long", function()
     local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)
       if kv.seed() > 1 then by_chance "no luck" end]]
     assert.equal(0, done.code)
-    assert.matches("\nPASS: s, seeds 1 to 10, ", done.stdout)
-    assert.matches("\n  not tested: stalls and lost requests, because only seed 1 has passed", done.stdout)
+    assert.matches("\n  not tested: the default faults, because only seed 1 has passed", done.stdout)
   end)
 
-  it("tries a seed with stalls even if its first seed uses up the budget #long", function()
-    local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)]]
-    assert.matches("\nPASS: s, seeds 1 to 2, ", done.stdout)
-    assert.not_matches("not tested", done.stdout)
+  it("is undecided only if the prefix of an invariant has no key in any seed #long", function()
+    local body <const> = [[for _, key in ipairs { "1", "2" } do c:invariant(key, key, function() return true end) end
+      c.kv.put(tostring(kv.seed() + %d), "") faults(c)]]
+    for _, options in ipairs { {}, { "--seeds", "1..5" } } do
+      local done = run_scenario(body:format(0), table.unpack(options))
+      assert.same({ 0, { "s.lua" } }, { done.code, done.names })
+      done = run_scenario(body:format(1), table.unpack(options))
+      assert.equal(3, done.code)
+      assert.matches('\n  1: no key has had the prefix "1"', done.stdout)
+    end
   end)
 
   it("is undecided if its first seed fails in a new process #long", function()
@@ -259,10 +261,15 @@ describe("a plain script with kv.cluster", function()
     assert.same({ 0, "hello\n", "s.lua: passed with seeds 1 to 5\n" }, { done.code, done.stdout, done.stderr })
   end)
 
-  it("discards a seed whose error a stall excuses #long", function()
-    local done <const> = run_script(HOLDER)
-    assert.equal(0, done.code, done.stderr)
-    assert.matches("discarded: .* w was stalled", done.stderr)
+  it("fails after a stall, and names the option that turns it off #long", function()
+    for _, text in ipairs { HOLDER, (HOLDER:gsub("assert.*", "c:destroy() error 'without a cluster'")) } do
+      local done <const> = run_script("if kv.seed() > 1 then " .. text .. " end")
+      assert.equal(1, done.code, done.stderr)
+      local again <const> = run_script(text, nil, "--seed", done.stderr:match "%-%-seed (%d+)")
+      for _, output in ipairs { done.stderr, again.stderr } do
+        assert.equal(1, count(output, "default fault: [^\n]* workers = { long_pauses = false }\n"), output)
+      end
+    end
   end)
 
   it("replaces a first seed that proves nothing #long", function()
@@ -444,14 +451,12 @@ describe("a plain run under busted", function()
     assert.equal(0, select(3, busted(dir, nil, "--seed=2", "my_spec.lua")).code)
   end)
 
-  it("discards a seed whose failure a stall excuses; with --seed, this seed is undecided #long", function()
+  it("fails after a stall, and names the option that turns it off #long", function()
     local dir <close> = directory.new()
     dir:write("my_spec.lua", HEAD .. ('it("holds", function() %s end)'):format(HOLDER))
-    local lines, _, done = busted(dir, nil, "my_spec.lua")
-    assert.same({ "successes holds" }, lines)
-    local seed <const> = assert(done.stderr:match "\nholds: discarded: %d+ seeds; seed (%d+): w was stalled")
-    assert.matches("undecided: w was stalled", select(3, busted(dir, nil, "--seed=" .. seed, "my_spec.lua")).stdout)
-    assert.same({ "pendings holds" }, (busted(dir, { strict = "0" }, "--seed=" .. seed, "my_spec.lua")))
+    local lines <const>, messages <const> = busted(dir, nil, "my_spec.lua")
+    assert.same({ "failures holds" }, lines)
+    assert.matches("\ndefault fault: w is stalled [^\n]* workers = { long_pauses = false }\n", messages[lines[1]])
   end)
 
   it("replaces seeds that prove nothing, and is undecided if all are like that #long", function()

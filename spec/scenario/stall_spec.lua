@@ -1,4 +1,4 @@
--- Tests the faults that a nemesis causes by default, and the failures that they excuse.
+-- Tests the stalls and the lost requests that a nemesis causes by default. See also default_faults_spec.lua.
 local check = require "kvserver.check"
 local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
@@ -69,177 +69,12 @@ describe("a stall", function()
     assert.matches("holder is stalled at [^\n]*, before it sends put n", result.text)
   end)
 
-  it("discards a failure if no other worker has taken over", function()
-    local result <const> = after_stall(expect_holder)
-    assert.same({ "undecided", true, true }, { result.verdict, result.is_chance, result.is_discarded })
-    assert.matches("no other worker has taken over.*the hold is gone", result.why)
-  end)
-
-  it("is named by a failure after a takeover, with the option that turns it off", function()
-    local result <const> = after_stall(expect_holder, contend)
-    assert.equal("fail", result.verdict)
-    assert.matches("the hold is gone\nholder was stalled for 6.000 s.*long_pauses = false", result.why)
-  end)
-
-  it("discards a missed deadline, even after a takeover", function()
-    assert.is_true(after_stall(function() assert(kv.now() < 5000) end, contend).is_discarded)
-  end)
-
-  it("discards no failure of a worker after a takeover, although it has read the clock", function()
-    assert.equal("fail", after_stall(function(c)
-      c:worker("logger", function() error("a bug at " .. os.time()) end):join()
-    end, contend).verdict)
-  end)
-
-  it("discards no failure of a holder although a rival's attempt has an unknown outcome #long", function()
-    local result <const> = under("stall_worker", function(c)
-      local function take(name)
-        return c:connect():put("hold", name, { if_none_match = "*", ttl = "5s" })
-      end
-      local holder <const> = c:worker("holder", function()
-        assert(take "holder".ok)
-        kv.sleep "1s"
-        kv.now()
-        write_often(c)
-        error("a bug at " .. os.time())
-      end)
-      c:worker("rival", function()
-        kv.sleep "100ms"
-        c:fault { kind = "slow", lasts = "3s", key = "hold" }
-        take "rival"
-        assert(take "rival".ok)
-      end)
-      kv.sleep "500ms"
-      c:nemesis(PAUSES)
-      holder:join()
-    end)
-    assert.matches("a bug at .*holder was stalled", result.why)
-    assert.equal("fail", result.verdict)
-  end)
-
-  for past, prepare in pairs {
-    ["has never asked for a lease"] = function() end,
-    ["was refused a lease"] = function(_, take) assert(not take "hold") end,
-    ["has released its lease"] = function(c, take)
-      assert(take "own")
-      c.kv.delete "own"
-    end,
-  } do
-    it(("discards a missed deadline of a worker that %s, beside a holder #long"):format(past), function()
-      local result <const> = under("stall_worker", function(c)
-        local function take(key) return c:connect():put(key, "taken", { if_none_match = "*", ttl = "5s" }).ok end
-        c:worker("holder", function() assert(take "hold") end):join()
-        local late <const> = c:worker("late", function()
-          prepare(c, take)
-          kv.sleep "1s"
-          local deadline <const> = kv.now() + 50000
-          write_often(c)
-          assert(kv.now() < deadline, "too slow")
-        end)
-        kv.sleep "500ms"
-        c:nemesis(PAUSES)
-        late:join()
-      end)
-      assert.matches("late was stalled for [^\n]*, and a deadline has passed.*too slow", result.why)
-      assert.is_true(result.is_discarded)
-    end)
-  end
-
-  it("discards no failure of a holder that is stalled just before its release #long", function()
-    local result <const> = under("stall_worker", function(c)
-      local holder <const> = c:worker("holder", function()
-        for _ = 1, 20 do
-          c:connect():put("hold", "holder", { if_none_match = "*", ttl = "5s" })
-          c.kv.delete "hold"
-        end
-        error("a bug at " .. os.time())
-      end)
-      contend(c)
-      c:nemesis(PAUSES)
-      holder:join()
-    end)
-    assert.matches("a bug at .*holder was stalled", result.why)
-    assert.equal("fail", result.verdict, result.why)
-  end)
-
-  it("discards a failure while the workers are frozen, even after an earlier takeover #long", function()
-    local faults <const> = {}
-    for i = 1, 2 do faults[i] = { at = 0, name = "stall_worker", lasts = 500, seed = 1, nemesis = 1 } end
-    local result <const> = run(function(c)
-      c:nemesis(PAUSES)
-      contend(c)
-      hold(c):join()
-      c.kv.delete "hold"
-      c:worker("second", function()
-        c.kv.txn({ { key = "hold", exists = false } }, { { put = "hold", value = "second", ttl = "5s" } })
-        for i = 1, 20 do c.kv.put("m", tostring(i)) end
-      end)
-      c.world:sleep(3000)
-      error "too late"
-    end, { faults = faults })
-    assert.matches("a deadline has passed", result.why)
-  end)
-
-  it("is a takeover if another worker reads the leased key, and then writes elsewhere", function()
-    assert.equal("fail", after_stall(function() error "a bug" end, function(c)
-      c:worker("standby", function()
-        kv.sleep "1s"
-        while c.kv.get "hold" do kv.sleep "200ms" end
-        c.kv.put("report", "standby")
-      end)
-    end).verdict)
-  end)
-
-  it("is no takeover if workers with a deadline only share a counter", function()
-    local result <const> = under("stall_worker", function(c)
-      c:nemesis(PAUSES)
-      local list <const>, deadline <const> = {}, kv.now() + 20000
-      for i = 1, 2 do
-        list[i] = c:worker("w" .. i, function()
-          c.kv.get "done"
-          for _ = 1, 20 do
-            if kv.now() < deadline then c.kv.add "done" end
-          end
-          kv.sleep "1ms"
-          c.kv.add("done", 0) -- a write after the stall, whatever the deadline says
-        end)
-      end
-      for _, worker in ipairs(list) do worker:join() end
-      assert.equal("40", c.kv.get "done")
-    end)
-    assert.matches("no other worker has taken over", result.why)
-  end)
-
-  it("discards the missed deadline of a worker if no lease is involved, although the workers share a key", function()
-    assert.matches("a deadline has passed", under("stall_worker", function(c)
-      c:nemesis(PAUSES)
-      local deadline <const> = kv.now() + 20000
-      local function work()
-        c.kv.put("cache", "x", { ttl = "24h" }) -- data, and no lease
-        assert(kv.now() < deadline)
-        write_often(c)
-        assert(kv.now() < deadline)
-      end
-      for _, worker in ipairs { c:worker("a", work), c:worker("b", work) } do worker:join() end
-    end).why)
-  end)
-
-  it("discards no failure because another task has read the clock", function()
-    assert.equal("fail", after_stall(function()
-      kv.spawn(kv.now):join()
-      error "a bug"
-    end, contend).verdict)
-  end)
-
-  it("discards no failed invariant or check", function()
-    assert.equal("fail", after_stall(function(c)
-      c:invariant("the hold stays", "hold", function(keys) return keys.hold ~= nil end)
-    end).verdict)
-    assert.equal("fail", after_stall(function(c)
-      for _, op in ipairs(c.history) do op.value = op.key == "n" and "forged" or op.value end
-      c.kv.get "n"
-      check.linearizable(c.history)
-    end).verdict)
+  it("excuses no failure, and is named by it, with the option that turns it off", function()
+    for _, finish in ipairs { expect_holder, function() assert(kv.now() < 5000, "too slow") end } do
+      local result <const> = after_stall(finish)
+      assert.equal("fail", result.verdict)
+      assert.matches("\ndefault fault: holder is stalled [^\n]*, for 6.000 s; .* long_pauses = false }$", result.why)
+    end
   end)
 
   it("lets no data expire", function()
@@ -352,50 +187,32 @@ describe("the implied faults of requests", function()
     return function(c) return kv.spawn(f, c) end
   end
 
-  it("hit each kind of client in a worker, in half of the seeds #long", function()
+  it("hit each kind of client in a worker, except in a plain seed #long", function()
     for _, connect in ipairs { "connect", "client", false } do
-      assert.equal(2, count_seeds(PAUSES, in_worker(writer(connect))))
+      assert.equal(3, count_seeds(PAUSES, in_worker(writer(connect))))
     end
   end)
 
   it("spare the clients outside the workers, except for c:connect under faults of nodes #long", function()
     assert.equal(0, count_seeds(PAUSES, in_task(writer "connect")))
     assert.equal(0, count_seeds({ partition = { every = "1h" } }, in_task(writer "client")))
-    assert.equal(2, count_seeds({ partition = { every = "1h" } }, in_task(writer "connect")))
+    assert.equal(3, count_seeds({ partition = { every = "1h" } }, in_task(writer "connect")))
   end)
 
   it("are turned off by requests = false #long", function()
     assert.equal(0, count_seeds({ workers = PAUSES.workers, requests = false }, in_worker(writer "connect")))
   end)
 
-  it("discard the failure of a client that gives up, but no later one, and name their option in both", function()
-    local function verdict_of(delay)
-      local result <const> = under("implied_lose_response", function(c)
-        c:nemesis(PAUSES)
-        c:worker("w", function()
-          local client <const> = c:connect()
-          while client:put("n", "1") do kv.sleep "1ms" end
-          if delay then kv.sleep(delay) end
-          error "no response"
-        end):join()
-      end)
-      assert.matches("requests = false", result.why)
-      return result.verdict
-    end
-    assert.same({ "undecided", "fail" }, { verdict_of(), verdict_of "1ms" })
-  end)
-
-  it("excuse nothing in a later test on the same cluster", function()
-    assert.equal("fail", under("implied_lose_response", function(c)
+  it("excuse no failure of a client that gives up, and are named by it", function()
+    local result <const> = under("implied_lose_response", function(c)
       c:nemesis(PAUSES)
       c:worker("w", function()
         local client <const> = c:connect()
-        while client:put("n", "1") do kv.sleep "1ms" end
+        while client:put("n", "1").ok do kv.sleep "1ms" end
       end):join()
-      c.run:forget "the first test"
-      c:node(1):kill()
-      assert(c:connect():get "n")
-    end).verdict)
+    end)
+    assert.equal("fail", result.verdict)
+    assert.matches("attempt to index a nil value[^\n]*\ndefault fault: [^\n]* requests = false$", result.why)
   end)
 end)
 

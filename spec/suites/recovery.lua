@@ -431,7 +431,11 @@ for _, row in ipairs(ROWS) do
   kv.scenario("recovery from " .. row[1], options, function(c) play(c, row) end)
 end
 -- For the nodes, these faults and the implied ones do not differ from others.
-local SAME <const> = { stall_worker = "pause_worker", abandon_worker = "kill_worker" }
+local SAME <const> = {
+  stall_worker = "pause_worker", stall_write = "pause_worker", long_pause_worker = "pause_worker",
+  skew_workers = "pause_worker", abandon_worker = "kill_worker", long_cut_off = "cut_off", slow_response = "late",
+  lose_history = "lose_request",
+}
 for _, name in ipairs(nemeses.names()) do
   assert(has_row[SAME[name] or name:gsub("^implied_", "")], ("the fault %s needs a row in ROWS"):format(name))
 end

@@ -162,7 +162,7 @@ end
 --- A rate limiter repeats an addition of c:client whose response was lost.
 function M.rate_limiter(c, is_fixed)
   run_workers(c, 1, function()
-    local client <const> = c:client { id = is_fixed and "limiter" or false }
+    local client <const> = c:client { id = is_fixed and "limiter" or false, timeout = "2m" }
     for _ = 1, 10 do assert(client:add("used").ok) end
   end, { workers = { kinds = { "pause" } } })
   assert(c.kv.get "used" == "10", "the bug: a request was counted twice")

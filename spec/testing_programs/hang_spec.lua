@@ -134,7 +134,7 @@ describe("the time limit of a command", function()
   it("does not count the time in which the program is cut off #long", function()
     local function cut_then_works(work_ms)
       return function(c, _, program)
-        program.cuts[function() return true end] = true
+        program.cuts[function() return true end] = 1
         c.world:sleep(10000)
         program.cuts = {}
         c.world:sleep(work_ms)

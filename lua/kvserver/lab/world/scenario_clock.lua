@@ -35,21 +35,27 @@ end
 function M.of(world)
   clocks[world] = clocks[world] or setmetatable({
     world = world, now = now, sleep = sleep, stops = {}, stopped_at = false, stopped_ms = 0,
+    stops_count = 0, -- those that have not ended
     waits = {}, -- of the tasks whose sleep has ended during the current stop
   }, { __index = world })
   return clocks[world]
 end
 
---- Stops the clock of a simulated world, which must be running.
+--- Stops the clock of a simulated world. Stops can overlap.
 -- @param world
--- @return a `<close>` value that starts the clock again
+-- @return a `<close>` value that ends this stop
 function M.stop(world)
-  local self <const>, stop <const> = M.of(world), { from = world:now(), to = math.huge }
-  self.stopped_at = stop.from
-  table.insert(self.stops, stop)
+  local self <const> = M.of(world)
+  if not self.stopped_at then
+    self.stopped_at = world:now()
+    table.insert(self.stops, { from = self.stopped_at, to = math.huge })
+  end
+  self.stops_count = self.stops_count + 1
   return setmetatable({}, { __close = function()
-    stop.to = world:now()
-    self.stopped_at, self.stopped_ms = false, self.stopped_ms + stop.to - stop.from
+    self.stops_count = self.stops_count - 1
+    if self.stops_count > 0 then return end
+    self.stops[#self.stops].to = world:now()
+    self.stopped_at, self.stopped_ms = false, self.stopped_ms + world:now() - self.stopped_at
     for _, wait in ipairs(self.waits) do world.tasks:settle(wait) end
     self.waits = {}
   end })

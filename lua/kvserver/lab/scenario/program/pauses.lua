@@ -161,7 +161,7 @@ local function hold_leases(self, wait)
     paths[path] = lease.sender == self.sender and not self.waiters[lease] or nil
   end
   local function covers(other) return other.meaning and paths[other.meaning.uses_lease] end
-  self.sender.cuts[covers] = true
+  self.sender.cuts[covers] = self.world.poll_ms
   wait()
   self.sender.cuts[covers] = nil
 end

@@ -16,6 +16,10 @@ local verdict = require "kvserver.scenario.run.verdict"
 
 local M = {}
 
+-- In a simulation, a condition that sends requests is polled again after this share of the time so far, up to a limit.
+-- Near the deadline, the polls become frequent again, because the last one must get its answer in time.
+local POLL_SHARE <const>, POLL_MS_MAX <const> = 1 / 16, 100
+
 local UNCALLED <const> = "expected true or false, but the condition returned a function; call it, or pass it as the "
   .. "condition"
 local NO_RETURN <const> = "its function has no `return`"
@@ -114,13 +118,21 @@ function M.await(self, cluster, within)
     is_unproven = false
     return true
   end
-  local start_ms <const>, limit_ms <const> = groups.clock(cluster.world):now(), texts.ms(within) + cluster.slack_ms
-  local _ <close> = cluster.world.hosting:begin_poll()
+  local world <const>, clock <const> = cluster.world, groups.clock(cluster.world)
+  local start_ms <const>, limit_ms <const> = clock:now(), texts.ms(within) + cluster.slack_ms
+  local has_waited = false -- whether the last evaluation has taken time
+  local _ <close> = world.hosting:begin_poll()
   local result <const> = cluster:await(within, failure_text, function()
+    local age_ms <const> = clock:now() - start_ms
+    local rest_ms <const> = math.min(age_ms * POLL_SHARE, POLL_MS_MAX, (limit_ms - age_ms) / 2) - world.poll_ms
+    if has_waited and rest_ms > 0 then clock:sleep(rest_ms) end
+    local began_ms <const> = world:now()
+    cluster.polls_count = cluster.polls_count + 1
     self.has_asserted = false
     local _ <close> = is_unproven and assertions.on_next(note_proof, coroutine.running())
     local excuse <const> = results.begin_poll(cluster)
     local misread <const>, ok <const>, holds <const>, why <const> = evaluate(self)
+    has_waited = world.virtual and world:now() > began_ms
     if not ok and (mistake.text_of(holds.why) or type(holds.why) == "table" and holds.why.skipped) then
       error(holds.why, 0)
     end

@@ -9,7 +9,6 @@
 --   seed, by_hand, plan   from kv.by_hand and kv.with_faults
 --   block                 the block of busted that has declared it
 --   left_out              why it does not run
-local arguments = require "kvserver.base.arguments"
 local busted = require "kvserver.scenario.run.busted"
 local command_line = require "kvserver.scenario.run.command_line"
 local execution = require "kvserver.scenario.run.execution"
@@ -113,13 +112,14 @@ function M.with_faults(kv, name, plan, f)
   add(list, block, planned)
 end
 
--- A file whose kv.scenario is never reached ends with success. The summary of a folder names such files itself.
-local function warn_if_idle(given)
+-- A file whose kv.scenario is never reached has tested nothing. A script with clusters can load a module for scenarios
+-- without using that part. The summary of a folder judges its files itself.
+local function doubt_if_idle(given)
   local path <const> = given[0]
   if has_declared or not path or (given[#given] or ""):find "^%-%-results=" then return end
-  if require("kvserver.scenario.run.scenario_files").has_declaration(path) then
-    arguments.warn(path .. ": no scenario has run, because the file has ended without a call of kv.scenario")
-  end
+  if execution.has_had_cluster and not command_line.has_scenarios then return end
+  local scenario_files <const> = require "kvserver.scenario.run.scenario_files"
+  if scenario_files.has_declaration(path) then execution.undecided(path .. ": " .. scenario_files.UNREACHED) end
 end
 
 --- Implements kv.finish.
@@ -138,7 +138,7 @@ function M.finish(kv, given)
   local code = list[1] and require("kvserver.scenario.run.runner").run(list, given, left_out)
   execution.close_rest()
   if not list[1] then code = script_search.finish() end
-  warn_if_idle(given or {})
+  doubt_if_idle(given or {})
   return (code or 0) == 0 and command_line.exit_code() or code
 end
 

@@ -72,7 +72,15 @@ local function run_file(self, path)
     result.why, self.results[#self.results + 1] = why or "the program ended before its last scenario", result
     print(("FAIL: %s\n  %s\n  run again: %s"):format(path, result.why:match "[^\n]*", runner.file_line(path)))
   end
-  if ending or why or count > 0 then self.has_scenarios = true else table.insert(self.others, path) end
+  if ending or why or count > 0 then
+    self.has_scenarios = true
+  elseif scenario_files.has_declaration(path) and not scenario_files.is_loaded_by(path, self.paths) then
+    print(("UNDECIDED: %s\n  %s"):format(path, scenario_files.UNREACHED))
+    table.insert(self.results,
+      { name = path, path = path, world = self.options.world, verdict = "undecided", why = scenario_files.UNREACHED })
+  else
+    table.insert(self.others, path)
+  end
 end
 
 --- Runs a folder. Ends the program if the arguments are invalid.
@@ -88,6 +96,7 @@ function M.run(folder, before, given)
   options.file, options.results = folder, temporary .. "/results"
   local self <const> = {
     options = options, before = before, words = words_of(options), temporary = temporary, results = {}, others = others,
+    paths = table.move(others, 1, #others, #paths + 1, { table.unpack(paths) }),
   }
   for _, path in ipairs(paths) do
     local code <const> = run_file(self, path)

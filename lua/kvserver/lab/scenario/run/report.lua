@@ -242,8 +242,8 @@ function M.junit(path, options, results)
   write_lines(path, lines)
 end
 
---- Prints the warnings of a run on standard error.
--- @tparam table result `name` and `warnings` (see kvserver.scenario.run.execution)
+--- Prints the notes of a test on standard error.
+-- @tparam table result `name` and `warnings` (a list, or nil)
 function M.warn(result)
   for _, text in ipairs(result.warnings or {}) do
     io.stderr:write(texts.terminal(("%s: note: %s"):format(result.name, text)), "\n")

@@ -25,6 +25,7 @@ local M = {}
 
 local USAGE <const> = "kvserver --script FILE|FOLDER [OPTIONS]"
 local JOBS_MAX <const> = 1024
+local ALL_SKIPPED <const> = "nothing was tested, because each scenario is skipped"
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -68,7 +69,7 @@ M.options = {
   { flag = "--worker", hidden = true, help = "Print the result of --seed as a JSON line" },
   { flag = "--repeated", key = "is_repeated", hidden = true, help = "With --worker: write a report" },
   { flag = "--last", argument = "NAME",
-    help = "With --seed: run a file up to this scenario, and the earlier ones without stalls and lost requests" },
+    help = "With --seed: run a file up to this scenario, and the earlier ones without default faults" },
   { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
   { flag = "--results", argument = "FILE", hidden = true,
     help = "Run as a file of a folder: add the results to FILE, and print no summary" },
@@ -253,7 +254,6 @@ end
 local function print_run(scenario, options, result, is_first)
   local seed <const> = result.seed
   print_verdict(result, result.wall_ms)
-  report.warn(result)
   if result.verdict == "fail" and options.world == "sim" and not is_first
     and campaign.passes_alone(scenario, options, seed) then
     print "  this scenario does not fail alone, so it depends on what an earlier scenario of the file has changed"
@@ -277,18 +277,21 @@ end
 --- Writes the file of --junit, and prints the totals.
 -- @tparam table options
 -- @tparam {table,...} results
--- @treturn integer the exit code: 1 if a scenario failed, 3 if one is undecided (unless --no-strict), otherwise 0
+-- @treturn integer the exit code: 1 if a scenario failed; 3 if one is undecided or all are skipped (unless
+-- --no-strict); otherwise 0
 function M.sum_up(options, results)
-  if options.junit then report.junit(options.junit, options, results) end
   local counts = { pass = 0, fail = 0, undecided = 0, skipped = 0 }
   for _, result in ipairs(results) do counts[result.verdict] = counts[result.verdict] + 1 end
-  if counts.pass + counts.fail == 0 and not options["until"] then
-    print "no result: each scenario is undecided or skipped"
+  local is_idle <const> = counts.pass + counts.fail == 0 and not options["until"]
+  if is_idle then print "no result: each scenario is undecided or skipped" end
+  if is_idle and counts.undecided == 0 then
+    table.insert(results, { name = "the run", world = options.world, verdict = "undecided", why = ALL_SKIPPED })
   end
+  if options.junit then report.junit(options.junit, options, results) end
   print(("%d passed, %d failed, %d undecided, %d skipped"):format(counts.pass, counts.fail, counts.undecided,
     counts.skipped))
   if counts.fail > 0 then return EXIT.FAILED end
-  return counts.undecided > 0 and not options.no_strict and EXIT.UNDECIDED or 0
+  return (is_idle or counts.undecided > 0) and not options.no_strict and EXIT.UNDECIDED or 0
 end
 
 local function run_seeds(scenario, options, is_first)

@@ -12,6 +12,9 @@ local uv = require "luv"
 
 local M = {}
 
+--- Why a file that can declare scenarios is undecided if it has not done so.
+M.UNREACHED = "no scenario has run, because the file has ended without a call of kv.scenario"
+
 -- Returns the end of the string that begins at `from`, and its text; nil if no string begins there.
 local function string_at(text, from)
   local _, last <const>, _, long <const> = text:find("^%[(=*)%[(.-)%]%1%]", from)
@@ -83,6 +86,17 @@ end
 -- @treturn boolean
 function M.has_declaration(path)
   return uses(path).declares ~= nil
+end
+
+--- Returns whether a file is loaded by one of some other files.
+-- @tparam string path
+-- @tparam {string,...} paths
+-- @treturn boolean
+function M.is_loaded_by(path, paths)
+  for _, other in ipairs(paths) do
+    if other ~= path and uses(other).seen[uv.fs_realpath(path)] then return true end
+  end
+  return false
 end
 
 --- Returns whether a file declares scenarios and no tests of busted, so that `kvserver --script` can run it.

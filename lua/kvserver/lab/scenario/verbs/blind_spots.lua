@@ -19,6 +19,8 @@ local REFUSAL <const> = "%s, and nobody has read that result; a result is always
 local SPARED <const> = "the nemesis could not kill %s while the error of a task awaited its join; join the task sooner"
 local SHORT_STALL <const> = "a worker was not stalled for %s, beyond its lease or timeouts, because %s would have "
   .. "expired; give this key a much longer TTL in the test"
+local SHORT_PAUSE <const> = "the long pauses of %s were cut short, because w:join waited for it and nobody else wrote; "
+  .. "if another worker takes over after a timeout, wait with kv.eventually instead"
 local MODULE <const> = "the variables of the module %s survived a kill of %s; set package.loaded[%q] = nil before "
   .. "the worker requires it"
 
@@ -45,6 +47,12 @@ end
 -- @tparam string key
 function Spots:note_short_stall(ms, key)
   self.short_stall = self.short_stall or { ms = ms, key = key }
+end
+
+--- Notes that a long pause was shortened, although there are other workers.
+-- @tparam string name the name of the worker
+function Spots:note_short_pause(name)
+  self.short_pause = name
 end
 
 --- Notes that a worker loads a module from a file.
@@ -101,6 +109,7 @@ function Spots:found(refusal)
   for name in next, self.late_writers do add("tasks " .. name, LATE_WRITE, name) end
   for name in next, self.spared do add("error " .. name, SPARED, name) end
   if self.short_stall then add("stall", SHORT_STALL, texts.duration(self.short_stall.ms), self.short_stall.key) end
+  if self.short_pause then add("pause", SHORT_PAUSE, self.short_pause) end
   if refusal then add("refusal", REFUSAL, refusal) end
   for name, module in next, self.modules do
     local kept <const> = module.has_survived and not module.is_reloaded and package.loaded[name]

@@ -43,8 +43,8 @@ function M.new(spec)
     logged = {}, elections = {}, -- when a leader was first seen that has replaced another one
     acknowledged_index = 0, -- the highest log index of a write that a client has got confirmed
     disk_refusals = 0, -- how often a client has got the error disk_full
+    polls_count = 0, -- how often kv.eventually has evaluated a condition
     kv_answered_ms = setmetatable({}, { __mode = "k" }), -- a coroutine -> when c.kv has last returned to it
-    warnings = {}, -- for stderr, at the end of the run
     last_steps = {}, doubts = {}, effects = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)
   self.history, self.failure_kinds = history.new(self), failure.kinds()

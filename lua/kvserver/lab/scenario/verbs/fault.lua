@@ -23,7 +23,7 @@
 -- sender's leases can last, before and after the request), and `updates` (the keys that it updates under a lock).
 --
 -- A fault has the options of c:fault. A nemesis also sets `spares` (tells which requests do not match), `on_hit` (gets
--- the line of the output) and `has_ended` (ends a silence, and drops a late request).
+-- the line of the output), `random`, `poll_ms` and `has_ended` (ends a silence, and drops a late request).
 local groups = require "kvserver.world.group"
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
@@ -50,7 +50,8 @@ local STORY_MAX <const> = 3 -- the number of faults that the failure of a progra
 --- Returns the fields that each sender has.
 -- @tparam string name
 -- @treturn table name, requests_count, leases (anything -> the longest time until another client can get its lock),
--- owners (kvserver.scenario.program.owners), and cuts (a set of functions that tell whether a request is cut off)
+-- owners (kvserver.scenario.program.owners), and cuts (a function that tells whether a request is cut off -> the
+-- interval at which to ask it)
 function M.sender(name)
   return { name = name, requests_count = 0, leases = {}, owners = {}, cuts = {}, story = {} }
 end
@@ -214,19 +215,19 @@ local function await_release(self, sender)
   if sender.is_held then self.world:wait_until(function() return not sender.is_held end, math.huge) end
 end
 
-local function is_cut_off(request)
-  for covers in pairs(request.sender.cuts) do
-    if covers(request) then return true end
+-- Returns nil, or after how long to look again whether the request is still cut off.
+local function cut_off_poll_ms(request)
+  for covers, poll_ms in pairs(request.sender.cuts) do
+    if covers(request) then return poll_ms end
   end
-  return false
 end
 
 --- Waits while the connection of a request is silent, because its sender is cut off.
 -- @tparam table request
 -- @treturn boolean false if the sender has given up meanwhile
 function Faults:await_network(request)
-  if not is_cut_off(request) then return true end
-  self.world:wait_until(function() return request.has_given_up() or not is_cut_off(request) end, math.huge)
+  if not cut_off_poll_ms(request) then return true end
+  while cut_off_poll_ms(request) and not request.has_given_up() do self.world:sleep(cut_off_poll_ms(request)) end
   return not request.has_given_up()
 end
 

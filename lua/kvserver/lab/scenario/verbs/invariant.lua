@@ -26,6 +26,7 @@ local next <const>, rawget <const>, setmetatable <const> = next, rawget, setmeta
 local IPAIRS_STEP <const> = ipairs {}
 local SHOWN_MAX <const> = 20
 local KEY_BYTES_MAX <const> = 100
+local NO_KEY <const> = "%s: no key has had the prefix %s; if that is intended, pass { may_be_empty = true }"
 
 local Invariant = {}
 Invariant.__index = Invariant
@@ -141,31 +142,31 @@ function Invariant:check()
 end
 
 local function conclude(self)
-  local why <const> = self.misuse or self.feed:gap()
+  local why = self.misuse or self.feed:gap()
   self.feed:close()
   self.cluster.log("%s: checked states: %d", self.name, self.count)
-  if not self.has_seen_key then -- this can be the point of the invariant, or a mistake in its prefix
-    local warning <const> = ("%s: no key has had the prefix %s"):format(self.name, values.quote(self.prefix))
-    table.insert(self.cluster.warnings, warning)
-  end
-  return why and ("%s: %s"):format(self.name, why) or conditions.doubt(self.condition)
+  why = why and ("%s: %s"):format(self.name, why) or conditions.doubt(self.condition)
+  if why or self.may_be_empty then return why end
+  return self.cluster.run:note_prefix(NO_KEY:format(self.name, values.quote(self.prefix)), not self.has_seen_key)
 end
 
 --- Declares a condition on the keys with a prefix. It is checked now, and after every committed write or expiry that
 -- changes one of them, until the scenario ends. A transaction or batch is one change. It needs a leader at the end, or
 -- at a final c:stop.
--- @verb c:invariant(name, prefix, f)
+-- @verb c:invariant(name, prefix, f, {may_be_empty=})
 -- @tparam table cluster
 -- @tparam string name
 -- @tparam string prefix
 -- @tparam function f gets a new table from each key to its value, a string. It returns or asserts, as in kv.always
-function M.start(cluster, name, prefix, f)
+-- @tparam[opt] table options
+-- @tparam boolean options.may_be_empty true: the scenario can pass although no key has had the prefix in any seed
+function M.start(cluster, name, prefix, f, options)
   cluster:need "kvserver"
   if not cluster.run or cluster.is_gone then mistake.raise "c:invariant: the cluster has ended" end
   assertions.note()
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, name = name, prefix = prefix, count = 0,
-    condition = conditions.new("always", name, f),
+    condition = conditions.new("always", name, f), may_be_empty = options and options.may_be_empty,
     turn = { true }, -- empty while a task checks states
     unchecked = nil, -- the event that `keys` includes, while the user's function has not returned for it
   }, Invariant)

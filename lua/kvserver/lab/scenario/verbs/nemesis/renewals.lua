@@ -16,14 +16,15 @@ end
 -- @tparam table request
 -- @tparam table response
 function M.note(cluster, request, response)
-  if request.op ~= "renew" and request.op ~= "release" then return end
+  local id <const> = request.op == "lease" and response.lease or request.lease
+  if not id or request.op ~= "lease" and request.op ~= "renew" and request.op ~= "release" then return end
   local world <const> = cluster.world
-  local ttl_ms <const> = request.op == "renew" and not groups.current(world) and response.ttl_ms
+  local ttl_ms <const> = request.op ~= "release" and not groups.current(world) and response.ttl_ms
   unrecorded[cluster] = unrecorded[cluster] or {}
-  unrecorded[cluster][request.lease] = ttl_ms and renewal_of(request.lease, world:now(), ttl_ms) or nil
+  unrecorded[cluster][id] = ttl_ms and renewal_of(id, world:now(), ttl_ms) or nil
 end
 
---- Returns the last renewal of each such lease, in the form of a write with a TTL.
+--- Returns the grant or the last renewal of each such lease, in the form of a write with a TTL.
 -- @tparam table cluster
 -- @treturn {table,...} each has `key` (a description), `called` and `ttl_ms`
 function M.find(cluster)

@@ -1,6 +1,11 @@
 --- The functions that all faults of a nemesis share. `self` is the first argument of a fault
 -- (kvserver.scenario.verbs.nemesis).
+local scenario_clock = require "kvserver.world.scenario_clock"
+local workers = require "kvserver.scenario.verbs.worker"
+
 local M = {}
+
+local BUDGET_MS <const>, REFILL_TIMES <const> = 30000, 4 -- so at most 45 s of a minute are blocked
 
 --- Returns a random item of a list; nil if the list is empty.
 function M.draw(self, list)
@@ -88,6 +93,57 @@ end
 -- @tparam table self
 function M.wake(self)
   if self.sleeper then self.sleeper:cancel() end
+end
+
+--- Removes an item from a list.
+function M.remove(list, item)
+  for i, other in ipairs(list) do
+    if other == item then return table.remove(list, i) end
+  end
+end
+
+--- Returns whether a long fault may begin. It must not keep a stuck scenario from timing out. And while a stall waits
+-- for the holder of a lease, it would let the others finish the work that this stall needs.
+-- @tparam table self
+-- @tparam boolean blocks whether it blocks a worker while the scenario's clock runs. Such faults must not add up to
+-- the scenario's own time limits. So they share a budget, which slowly refills, and call M.spend when they begin
+-- @treturn boolean
+function M.may_take_long(self, blocks)
+  local all <const> = workers.of(self.cluster)
+  local spent_ms <const> = math.max(0, all.refilled_at - self.cluster.run:now()) / REFILL_TIMES
+  if blocks and spent_ms + self.lasts_ms > BUDGET_MS then return false end
+  if all.stalls[1] and all.stalls[1].needs_holder and next(all.lease_ttls) then return false end
+  return not self.cluster.run:is_in_overtime() and not workers.must_finish(self.cluster)
+end
+
+--- Takes the length of a fault from the budget of M.may_take_long.
+-- @tparam table self
+function M.spend(self)
+  local all <const> = workers.of(self.cluster)
+  all.refilled_at = math.max(all.refilled_at, self.cluster.run:now()) + REFILL_TIMES * self.lasts_ms
+end
+
+--- Holds the first worker that takes a suitable step.
+-- @tparam table self
+-- @tparam number patience_ms how long to wait for it, on the scenario's clock
+-- @tparam function is_chosen gets the point of each step (kvserver.scenario.verbs.worker), and whether it is new
+-- @return the worker and its position; or nil if none comes in time
+function M.catch(self, patience_ms, is_chosen)
+  local all <const> = workers.of(self.cluster)
+  local caught, position, life
+  local function trap(point, is_new, locate)
+    if caught or not is_chosen(point, is_new) then return end
+    caught, position, life = point.worker, locate(), point.worker.task
+    caught.group:hold(true)
+    M.wake(self)
+  end
+  table.insert(all.traps, trap)
+  all.scouts[trap] = self.is_scout
+  M.wait(self, patience_ms, scenario_clock.of(self.cluster.world))
+  all.scouts[trap] = nil
+  M.remove(all.traps, trap)
+  if not caught or life.is_killed then return nil end
+  return caught, position
 end
 
 return M
