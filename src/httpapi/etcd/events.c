@@ -21,9 +21,10 @@ static bool matches(const struct event_filter *filter, const struct change *chan
 static bool make_event(const struct batch *batch, uint64_t index, const struct change *change, struct event *out) {
   *out = (struct event){
       .type = change->kind == CHANGE_PUT ? EVENT_TYPE_PUT : EVENT_TYPE_DELETE,
-      .entry = {change->key,
-                change->value,
-                {.created = change->created, .modified = index, .writes = change->writes, .lease = change->lease}}};
+      .entry = {.key = change->key,
+                .value = change->value,
+                .versions = {
+                    .created = change->created, .modified = index, .writes = change->writes, .lease = change->lease}}};
   if (index > batch->filter->previous_after && !history_previous(batch->history, index, change, &out->previous))
     return false;
   out->bytes = pb_number_bytes(out->type) + etcd_entry_bytes(&out->entry);
