@@ -182,10 +182,9 @@ describe("a plain run of a scenario", function()
     assert.same({ true, true, true, true, true, true, true, true }, remainders)
   end)
 
-  it("tries eight seeds with workers, even if the first one uses up the budget #long", function()
+  it("tries eight seeds with workers, even beyond its budget, and says that these are few #long", function()
     local done <const> = run_scenario [[costly(1) c:worker("w", function() kv.sleep "1ms" end) faults(c)]]
-    assert.matches("\nPASS: s, seeds 1 to 8, ", done.stdout)
-    assert.not_matches("not tested", done.stdout)
+    assert.matches("\nPASS: s, seeds 1 to 8, [^\n]*\n  not tested: [^\n]* only 8 were tried", done.stdout)
   end)
 
   it("says so if only its first seed has had faults #long", function()
